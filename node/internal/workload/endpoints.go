@@ -8,8 +8,11 @@ import (
 	"slices"
 
 	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/internal/overlay"
@@ -231,4 +234,17 @@ func (n *taskNetwork) publishEvent(action events.Action, in *networkInterface) {
 		Type: events.NetworkEventType, Action: action,
 		Actor: events.Actor{ID: in.NetworkID, Attributes: map[string]string{"container": n.info.id, "name": in.NetworkName, "type": driver}},
 	})
+}
+
+// meter returns the meter for an interface, or nil. If the sandbox has outlived the node's last process,
+// the meter starts with the sandbox's connections.
+func (n *taskNetwork) meter(in *networkInterface) *flowlog.Meter {
+	m := n.membership.Meter(in.NetworkID, in.addr(), n.ns.flows)
+	if m == nil || !n.proc.reconnects() {
+		return m
+	}
+	open, err := connectionsOf(n.ns.pid(), func(state uint64) bool { return state == unix.BPF_TCP_ESTABLISHED })
+	n.info.warn("list its connections: the flow log may not know who opened them", err)
+	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return in.hidden || !in.Addrs[0].Contains(f.Remote.Addr()) }))
+	return m
 }

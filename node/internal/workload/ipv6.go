@@ -175,16 +175,3 @@ func (n *taskNetwork) updateAddrs() error {
 	}
 	return sandbox.UpdateAddrs(n.proc.init.PID, n.interfaces.devices())
 }
-
-// hasRoute reports whether the task may reach an address outside. Without a ULA it is true for all IPv4
-// addresses, since the task has no other choice.
-func (pt *portTarget) hasRoute(a netip.Addr) bool {
-	to := pt.hostAddr.Load()
-	if to == nil || !to.ula.IsValid() {
-		return a.Is4()
-	}
-	if a.Is6() && !to.reaches6(a) {
-		return false
-	}
-	return netmon.HasRoute(a)
-}

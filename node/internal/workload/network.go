@@ -2,12 +2,14 @@ package workload
 
 import (
 	"net/netip"
+	"slices"
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/access"
 	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
@@ -73,4 +75,23 @@ func (n *taskNetwork) release(list interfaceList) {
 func (n *taskNetwork) releaseClaims() {
 	n.claims.release(n.interfaces.hiddenAddr(), nil, false)
 	n.claims.release(n.interfaces.bridgeAddr(), n.claimedPorts(), n.ownDevice)
+}
+
+// hasGateway reports whether the task has a default route, by which it answers any client of a published port.
+func (n *taskNetwork) hasGateway() bool { return !n.info.bare && n.interfaces.bridge() != nil }
+
+// canSeeClients reports whether the task can answer the clients of published ports, or at least their stand-ins.
+func (n *taskNetwork) canSeeClients() bool {
+	routesStandIns := func(in *networkInterface) bool { return slices.Contains(in.Routes, clientaddr.StandIns) }
+	return n.hasGateway() || slices.ContainsFunc(n.interfaces, routesStandIns)
+}
+
+// routeStandIns lets a new task without a gateway answer stand-ins. A default route would show it the clients' own
+// addresses, but programs on internal networks must not believe that they have a way out.
+func (n *taskNetwork) routeStandIns() {
+	for _, in := range n.interfaces {
+		if in.onIngress() {
+			in.Routes = []netip.Prefix{clientaddr.StandIns}
+		}
+	}
 }

@@ -3,15 +3,13 @@ package workload
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
-	"syscall"
 
 	"github.com/ovnd/ovnd/internal/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
-	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/workload/localhost"
 )
@@ -155,50 +153,6 @@ func (hp *hostPorts) forward(p *hostPort) (err error) {
 	return err
 }
 
-// bridgeAddr returns the address that the gateway sees for the task, or the zero Addr.
-func (pt *portTarget) bridgeAddr() (addr netip.Addr) {
-	if to := pt.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID {
-		addr = to.addr
-	}
-	return addr
-}
-
-// dialServer connects a client of a published port to the task, which sees the client's address if the gateway can
-// show it.
-func (pt *portTarget) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
-	to := pt.hostAddr.Load()
-	if to == nil {
-		return nil, overlay.ErrNotConnected
-	}
-	addr := pt.addrFor(client.Addr(), to, port)
-	return m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
-}
-
-// dialerFor returns dialServer for the ports of the routing mesh. exit is the address of the task's default route.
-func (pt *portTarget) dialerFor(m *overlay.Membership, exit netip.Addr) netstack.TaskDialer {
-	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
-		port := directory.Port{Protocol: protocol, Target: target}
-		if pt.keepsClients.Load() {
-			shown := netip.AddrPortFrom(pt.shownAddr(client.Addr().Unmap()), client.Port())
-			if protocol != directory.TCP || !pt.mayBypassNAT(m, exit, shown) {
-				return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
-			}
-			return pt.dialServer(ctx, m, port, shown)
-		}
-		if protocol == directory.UDP && pt.ns.missesUDP(netip.AddrPortFrom(exit, target)) {
-			return nil, errBoundToOverlay
-		}
-		return pt.dialServer(ctx, m, port, pt.viaGateway(m, client))
-	}
-}
-
-// mayBypassNAT reports whether the gateway can show a TCP client as the NAT of ovnd.client-address=keep would. The task's end
-// has to differ, because the client may use the same port for a connection via another node. So exit must not be the
-// task's address on an overlay.
-func (pt *portTarget) mayBypassNAT(m *overlay.Membership, exit netip.Addr, shown netip.AddrPort) bool {
-	return shown.Addr().Is4() && (clientaddr.IsStandIn(shown.Addr()) || isRouted(m, shown)) && !pt.view.Load().OnNetwork(exit)
-}
-
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.
 func (t *Task) reopenPorts() {
 	t.mu.Lock()
@@ -261,4 +215,21 @@ func ingressPorts(task *model.Task) []directory.Port {
 		directory.SortPorts(ports)
 	}
 	return ports
+}
+
+// publishAtLocalhost is forward under `ovnd test`. The ports of services are opened by the manager,
+// which learns their numbers from the tasks' status.
+func (hp *hostPorts) publishAtLocalhost(p *hostPort) (err error) {
+	if p.Protocol != directory.TCP && p.Protocol != directory.UDP {
+		return fmt.Errorf("protocol %s is not supported: publish tcp or udp", p.Protocol)
+	}
+	if hp.info.owner == ownerService {
+		p.Published = localhost.OrAnyNumber(p.Published)
+		return nil
+	}
+	p.localhost, err = hp.localhost.Open(p.Port, p.hostIP, hp.addrs)
+	if err == nil {
+		p.Published = p.localhost.Number()
+	}
+	return err
 }

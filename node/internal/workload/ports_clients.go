@@ -1,17 +1,26 @@
 package workload
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/overlay"
 )
+
+var errBoundToOverlay = errors.New("the server does not listen on the address of the default route")
 
 // A portTarget is a task as the clients of its published ports reach it. It takes no lock, because ports are closed
 // under Task.mu.
@@ -28,23 +37,21 @@ type portTarget struct {
 	markPlugged  func()
 }
 
-// hasGateway reports whether the task has a default route, by which it answers any client of a published port.
-func (n *taskNetwork) hasGateway() bool { return !n.info.bare && n.interfaces.bridge() != nil }
-
-// canSeeClients reports whether the task can answer the clients of published ports, or at least their stand-ins.
-func (n *taskNetwork) canSeeClients() bool {
-	routesStandIns := func(in *networkInterface) bool { return slices.Contains(in.Routes, clientaddr.StandIns) }
-	return n.hasGateway() || slices.ContainsFunc(n.interfaces, routesStandIns)
-}
-
-// routeStandIns lets a new task without a gateway answer stand-ins. A default route would show it the clients' own
-// addresses, but programs on internal networks must not believe that they have a way out.
-func (n *taskNetwork) routeStandIns() {
-	for _, in := range n.interfaces {
-		if in.onIngress() {
-			in.Routes = []netip.Prefix{clientaddr.StandIns}
+// newPortTarget returns a target with the setting and the view that the task's spec has.
+func newPortTarget(t *taskInfo, ns *namespace) *portTarget {
+	pt := &portTarget{info: t, ns: ns, plugged: make(chan struct{})}
+	pt.markPlugged = sync.OnceFunc(func() { close(pt.plugged) })
+	setting, view := new(clientSetting), new(clientaddr.View)
+	if t.owner == ownerService {
+		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+		setting.SpecVersion = t.spec.SpecVersion
+		for _, nw := range t.spec.Networks {
+			view.Subnets = append(view.Subnets, nw.Addrs...)
 		}
 	}
+	pt.clients.Store(setting)
+	pt.view.Store(view)
+	return pt
 }
 
 // shownAddr returns [clientaddr.View.Show] for the task.
@@ -119,4 +126,75 @@ func (pt *portTarget) hiddenClientWarnings(node string) []types.Warning {
 			pt.info.Name(), node, client, clientaddr.StandIn(*client)),
 		Remedy: `If such clients matter, give the task's network another subnet with "ovnd network create --subnet"`,
 	}}
+}
+
+// bridgeAddr returns the address that the gateway sees for the task, or the zero Addr.
+func (pt *portTarget) bridgeAddr() (addr netip.Addr) {
+	if to := pt.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID {
+		addr = to.addr
+	}
+	return addr
+}
+
+// dialServer connects a client of a published port to the task, which sees the client's address if the gateway can
+// show it.
+func (pt *portTarget) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
+	to := pt.hostAddr.Load()
+	if to == nil {
+		return nil, overlay.ErrNotConnected
+	}
+	addr := pt.addrFor(client.Addr(), to, port)
+	return m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
+}
+
+// dialerFor returns dialServer for the ports of the routing mesh. exit is the address of the task's default route.
+func (pt *portTarget) dialerFor(m *overlay.Membership, exit netip.Addr) netstack.TaskDialer {
+	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
+		port := directory.Port{Protocol: protocol, Target: target}
+		if pt.keepsClients.Load() {
+			shown := netip.AddrPortFrom(pt.shownAddr(client.Addr().Unmap()), client.Port())
+			if protocol != directory.TCP || !pt.mayBypassNAT(m, exit, shown) {
+				return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
+			}
+			return pt.dialServer(ctx, m, port, shown)
+		}
+		if protocol == directory.UDP && pt.ns.missesUDP(netip.AddrPortFrom(exit, target)) {
+			return nil, errBoundToOverlay
+		}
+		return pt.dialServer(ctx, m, port, pt.viaGateway(m, client))
+	}
+}
+
+// mayBypassNAT reports whether the gateway can show a TCP client as the NAT of ovnd.client-address=keep would. The task's end
+// has to differ, because the client may use the same port for a connection via another node. So exit must not be the
+// task's address on an overlay.
+func (pt *portTarget) mayBypassNAT(m *overlay.Membership, exit netip.Addr, shown netip.AddrPort) bool {
+	return shown.Addr().Is4() && (clientaddr.IsStandIn(shown.Addr()) || isRouted(m, shown)) && !pt.view.Load().OnNetwork(exit)
+}
+
+// addrFor returns the task's address for a client of a port: its ULA if both the client and the server have IPv6.
+func (pt *portTarget) addrFor(client netip.Addr, to *taskAddr, port directory.Port) netip.Addr {
+	canAnswer := to.reaches6(client) || client.IsLoopback() && to.ula.IsValid() // that one appears as the gateway
+	if !client.Unmap().Is6() || !canAnswer || !pt.ns.hasOwn6.get(func() bool { return hasAddr6(pt.ns.pid(), to.own6) }) {
+		return to.addr
+	}
+	// A TCP server on IPv4 alone resets the connection. ICMP is no such signal for UDP: the kernel limits its rate.
+	receives := func(a netip.Addr) bool { return a == to.own6 || a == netip.IPv6Unspecified() }
+	if port.Protocol == directory.UDP && !slices.ContainsFunc(pt.ns.boundUDP(port.Target), receives) {
+		return to.addr
+	}
+	return to.ula
+}
+
+// hasRoute reports whether the task may reach an address outside. Without a ULA it is true for all IPv4
+// addresses, since the task has no other choice.
+func (pt *portTarget) hasRoute(a netip.Addr) bool {
+	to := pt.hostAddr.Load()
+	if to == nil || !to.ula.IsValid() {
+		return a.Is4()
+	}
+	if a.Is6() && !to.reaches6(a) {
+		return false
+	}
+	return netmon.HasRoute(a)
 }

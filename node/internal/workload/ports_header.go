@@ -2,7 +2,6 @@ package workload
 
 import (
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -26,23 +25,6 @@ type clientSetting struct {
 }
 
 func (c *clientSetting) expectsHeader() bool { return c.Label == directory.ClientAddressProxy }
-
-// newPortTarget returns a target with the setting and the view that the task's spec has.
-func newPortTarget(t *taskInfo, ns *namespace) *portTarget {
-	pt := &portTarget{info: t, ns: ns, plugged: make(chan struct{})}
-	pt.markPlugged = sync.OnceFunc(func() { close(pt.plugged) })
-	setting, view := new(clientSetting), new(clientaddr.View)
-	if t.owner == ownerService {
-		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
-		setting.SpecVersion = t.spec.SpecVersion
-		for _, nw := range t.spec.Networks {
-			view.Subnets = append(view.Subnets, nw.Addrs...)
-		}
-	}
-	pt.clients.Store(setting)
-	pt.view.Store(view)
-	return pt
-}
 
 // restoreClients gives a task the setting of its record, which is nil if version 0.11 has written it.
 func (n *taskNetwork) restoreClients(saved *clientSetting) {

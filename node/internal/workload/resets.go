@@ -34,12 +34,6 @@ const (
 // its addresses, and gossip keeps those that it has given up for five.
 var restartRounds = [...]time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second}
 
-// openConnections returns the task's connections, except those in some states.
-func (ns *namespace) openConnections(except ...uint64) []flowtrack.Flow {
-	flows, _ := connectionsOf(ns.pid(), func(state uint64) bool { return !slices.Contains(except, state) }) // the task may have ended
-	return flows
-}
-
 // abortConnections resets the task's TCP connections whose addresses match, and refuses new ones until done is called.
 func (ns *namespace) abortConnections(m *overlay.Membership, match func(local, remote netip.Addr) bool) (done func()) {
 	done = ns.host.Abort(match)

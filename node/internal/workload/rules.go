@@ -2,23 +2,12 @@ package workload
 
 import (
 	"context"
-	"net"
-	"net/netip"
-	"slices"
 
-	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/access"
-	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
-
-// firstEphemeral is the lowest port that Linux gives to a client by default.
-const firstEphemeral = 32768
 
 // awaitRules returns when the node has the rules of a new task's service.
 func (r *Runner) awaitRules(ctx context.Context, spec *model.Task) error {
@@ -96,46 +85,4 @@ func (n *taskNetwork) standFor(service *access.Service) {
 			n.protect(in, n.ns.connectionsForRules)
 		}
 	}
-}
-
-// connectionsForRules returns the open connections of the task's sandbox.
-func (ns *namespace) connectionsForRules() []firewall.Flow {
-	flows, err := connectionsOf(ns.pid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT })
-	if !ns.info.hasEnded() {
-		ns.info.warn("list its connections: new rules may leave them open", err)
-	}
-	return flows
-}
-
-// connectionsOf returns the TCP connections and the connected UDP sockets in the network namespace of a process.
-// wanted selects them by their state.
-func connectionsOf(pid int, wanted func(state uint64) bool) ([]firewall.Flow, error) {
-	tcp, err := proctree.TCPSockets(proctree.Dir(pid))
-	udp := proctree.UDPSockets(proctree.Dir(pid))
-	return slices.Concat(flowsOf(encap.ProtocolTCP, tcp, wanted), flowsOf(encap.ProtocolUDP, udp, wanted)), err
-}
-
-// flowsOf returns the flows of a protocol's sockets. A flow is inbound if a listener has its port. Without a
-// listener it is outbound, unless the program must have bound the port itself: then it may be a server that has
-// closed its listener, and the opener is unknown.
-func flowsOf(protocol uint8, sockets procfs.NetIPSocket, wanted func(state uint64) bool) (flows []firewall.Flow) {
-	listening := make(map[uint64]bool)
-	for _, s := range sockets {
-		listening[s.LocalPort] = listening[s.LocalPort] || s.RemPort == 0
-	}
-	for _, s := range sockets {
-		if s.RemPort == 0 || !wanted(s.St) {
-			continue
-		}
-		f := firewall.Flow{Protocol: protocol, Local: addrPortOf(s.LocalAddr, s.LocalPort), Remote: addrPortOf(s.RemAddr, s.RemPort)}
-		f.Inbound = listening[s.LocalPort]
-		f.OpenerUnknown = !f.Inbound && s.LocalPort < firstEphemeral
-		flows = append(flows, f)
-	}
-	return flows
-}
-
-func addrPortOf(ip net.IP, port uint64) netip.AddrPort {
-	addr, _ := netip.AddrFromSlice(ip)
-	return netip.AddrPortFrom(addr.Unmap(), uint16(port))
 }

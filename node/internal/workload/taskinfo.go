@@ -7,6 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wakeup"
@@ -81,3 +82,15 @@ func (t *taskInfo) warn(action string, err error) {
 }
 
 func (t *taskInfo) isSidecar() bool { return t.spec != nil && t.spec.Command == model.ImageSidecar }
+
+// identity returns the task's name in the flow log.
+func (t *taskInfo) identity() flowlog.Identity {
+	if t.owner == ownerService {
+		return flowlog.ServiceIdentity(t.spec.ServiceName)
+	}
+	id := flowlog.ComposeIdentity(t.Name(), t.compose)
+	if service := t.replaces.Load(); service != nil {
+		id.Source = flowlog.ServiceIdentity(*service).Source
+	}
+	return id
+}

@@ -3,7 +3,6 @@ package workload
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -205,21 +204,4 @@ func (c *testCommand) Closed() {
 			c.warn("leave a network", c.Disconnect(context.Background(), id))
 		}
 	}
-}
-
-// publishAtLocalhost is forward under `ovnd test`. The ports of services are opened by the manager,
-// which learns their numbers from the tasks' status.
-func (hp *hostPorts) publishAtLocalhost(p *hostPort) (err error) {
-	if p.Protocol != directory.TCP && p.Protocol != directory.UDP {
-		return fmt.Errorf("protocol %s is not supported: publish tcp or udp", p.Protocol)
-	}
-	if hp.info.owner == ownerService {
-		p.Published = localhost.OrAnyNumber(p.Published)
-		return nil
-	}
-	p.localhost, err = hp.localhost.Open(p.Port, p.hostIP, hp.addrs)
-	if err == nil {
-		p.Published = p.localhost.Number()
-	}
-	return err
 }
