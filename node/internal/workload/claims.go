@@ -20,17 +20,14 @@ type claims struct {
 	ownDevice bool
 }
 
-func (c *claims) initLocked() {
-	if c.bridgeAddrs == nil {
-		c.bridgeAddrs, c.localPorts = make(map[netip.Addr]bool), make(map[uint16]bool)
-	}
+func newClaims() *claims {
+	return &claims{bridgeAddrs: make(map[netip.Addr]bool), localPorts: make(map[uint16]bool)}
 }
 
 // takeBridge returns an interface on the gateway bridge with a free address.
 func (c *claims) takeBridge(m *overlay.Membership, device string) (sandbox.Interface, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.initLocked()
 	in, err := m.BridgeInterface(device, c.bridgeAddrs)
 	if err == nil {
 		c.bridgeAddrs[in.Addrs[0].Addr()] = true
@@ -43,7 +40,6 @@ func (c *claims) takeBridge(m *overlay.Membership, device string) (sandbox.Inter
 func (c *claims) takeLocalPorts(targets []directory.Port) (list localPorts, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.initLocked()
 	byTarget := make(map[uint16]uint16)
 	for _, p := range targets {
 		if byTarget[p.Target] == 0 {
@@ -73,7 +69,6 @@ func (c *claims) takeOwnDevice() bool {
 func (c *claims) restore(bridgeAddr netip.Addr, ports localPorts, ownDevice bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.initLocked()
 	if bridgeAddr.IsValid() {
 		c.bridgeAddrs[bridgeAddr] = true
 	}

@@ -213,7 +213,8 @@ func (t *Task) moveDefaultRoute() {
 	t.net.assignRoutes()
 	defer t.net.abortLostIPv6()()
 	exit.switchPort.SetDefault()
-	t.warn("move its default route", errors.Join(sandbox.MoveDefaultRoute(t.proc.init.PID, t.net.interfaces.devices()), t.net.interfacesChanged()))
+	err := sandbox.MoveDefaultRoute(t.proc.init.PID, t.net.interfaces.devices())
+	t.warn("move its default route", errors.Join(err, t.net.interfacesChanged()))
 	go t.probeConnections()
 }
 

@@ -28,26 +28,26 @@ type drainDelay struct {
 	isCached bool
 }
 
-// delaySettingLocked returns the value of the service's label, or else its default.
-func (t *Task) delaySettingLocked() (length time.Duration, isDefault bool) {
-	if t.delay.Length != nil {
-		return *t.delay.Length, t.delay.IsDefault
+// setting returns the value of the service's label, or else its default.
+func (d *drainDelay) setting(spec *model.Task) (length time.Duration, isDefault bool) {
+	if d.Length != nil {
+		return *d.Length, d.IsDefault
 	}
-	if length := model.DefaultDrainDelayOf(t.spec.ServiceLabels); length != nil {
+	if length := model.DefaultDrainDelayOf(spec.ServiceLabels); length != nil {
 		return *length, true
 	}
-	length, _ = model.DrainDelayOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+	length, _ = model.DrainDelayOf(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
 	return length, false
 }
 
-// delayLocked returns the length of the task's delay. The default also outlasts the DNS answers with the task's address.
+// length returns the length of the task's delay. The default also outlasts the DNS answers with the task's address.
 // It is zero while the clients have no other task to turn to, because a wait would only make the outage longer.
-func (t *Task) delayLocked() time.Duration {
-	length, isDefault := t.delaySettingLocked()
+func (d *drainDelay) length(n *taskNetwork) time.Duration {
+	length, isDefault := d.setting(n.info.spec)
 	switch {
-	case isDefault && !t.net.hasReplica(false):
+	case isDefault && !n.hasReplica(false):
 		return 0
-	case isDefault && t.delay.isCached:
+	case isDefault && d.isCached:
 		return max(length, directory.AnswerLife)
 	}
 	return length
@@ -86,11 +86,11 @@ func (n *taskNetwork) snapshots(yield func(*networkInterface, *directory.Snapsho
 	}
 }
 
-// recordedDelayLocked returns the delay for the task's record. While beginDelay waits for the other nodes it counts as
+// recorded returns the delay for the record of a task in a state. While beginDelay waits for the other nodes it counts as
 // begun, or the node's next run would take the task for one that stops without a delay.
-func (t *Task) recordedDelayLocked() drainDelay {
-	delay := t.delay
-	if t.state.hasDelay() && delay.Began.IsZero() {
+func (d *drainDelay) recorded(s state) drainDelay {
+	delay := *d
+	if s.hasDelay() && delay.Began.IsZero() {
 		delay.Began = time.Now()
 	}
 	return delay
@@ -100,7 +100,7 @@ func (t *Task) recordedDelayLocked() drainDelay {
 func (t *Task) applyDrainDelay(length *time.Duration, isDefault bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	old, wasDefault := t.delaySettingLocked()
+	old, wasDefault := t.delay.setting(t.spec)
 	if length != nil && (*length != old || isDefault != wasDefault) && t.state.live() {
 		t.delay.Length, t.delay.IsDefault = length, isDefault
 		t.warn("save its record", t.saveLocked())
@@ -117,7 +117,7 @@ func (t *Task) remainingDelay() (length, left time.Duration, mayGrow bool) {
 	t.applyDrainDelay(rules.DrainDelay(t.spec.ServiceID))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	length = t.delayLocked()
+	length = t.delay.length(&t.net)
 	switch {
 	case !t.state.wasReady() || t.proc.exited() || wakeup.Closed(t.health.unhealthy) || t.proc.sentSignal != 0:
 		return length, 0, false
@@ -126,7 +126,7 @@ func (t *Task) remainingDelay() (length, left time.Duration, mayGrow bool) {
 	case t.state == stateDraining: // its stop began without a delay
 		return length, 0, false
 	}
-	_, isDefault := t.delaySettingLocked()
+	_, isDefault := t.delay.setting(t.spec)
 	return length, length, isDefault && t.state != stateDelaying && !t.pause.lasting.Load()
 }
 
@@ -142,7 +142,7 @@ func (t *Task) delayBounds(nodeStops bool) (least, most time.Duration) {
 	_, left, mayGrow := t.remainingDelay()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch _, isDefault := t.delaySettingLocked(); {
+	switch _, isDefault := t.delay.setting(t.spec); {
 	case isDefault && !t.net.hasReplica(nodeStops):
 		return 0, 0
 	case mayGrow:
@@ -206,7 +206,7 @@ func (t *Task) beginDelay(ctx context.Context, report func()) {
 	defer t.mu.Unlock()
 	t.transitionLocked(eventConfirm)
 	t.delay.isCached = t.delay.isCached || t.net.isCached()
-	if length := t.delayLocked(); length > 0 && t.delay.Began.IsZero() {
+	if length := t.delay.length(&t.net); length > 0 && t.delay.Began.IsZero() {
 		t.delay.Began = time.Now()
 		t.log.Info("a task keeps serving for its drain delay", "task", t.Name(), "delay", length)
 		t.warn("save its record", t.saveLocked())

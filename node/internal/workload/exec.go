@@ -19,11 +19,8 @@ import (
 // implements model.ExecProcess.
 type execution struct {
 	process *sandbox.Process
-	streams
-}
 
-// streams are the node's ends of the command's standard streams.
-type streams struct {
+	// The node's ends of the command's standard streams.
 	stdin          io.WriteCloser // nil: /dev/null
 	stdout, stderr io.Reader
 	terminal       *os.File // the master of its pty; nil: it has none

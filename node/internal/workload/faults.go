@@ -34,7 +34,7 @@ func (ns *namespace) LookedUp(addr netip.Addr, match func(name string) bool) boo
 
 // Connections implements [fault.Sandbox].
 func (ns *namespace) Connections() []flowtrack.Flow {
-	flows, err := connectionsOf(ns.pid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_SYN_SENT })
+	flows, err := connectionsOf(ns.pid(), notIn(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT))
 	if !ns.info.hasEnded() {
 		ns.info.warn("list its connections: a fault may leave idle ones open", err)
 	}

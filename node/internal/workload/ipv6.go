@@ -110,7 +110,12 @@ func (t *Task) applyIPv6Label(on *bool) (retry <-chan struct{}) {
 
 // followIPv6 gives the task the IPv6 that a new one would get, and reports whether that has changed anything.
 func (t *Task) followIPv6(ctx context.Context) (changed bool, err error) {
-	if changed, err = t.updateIPv6(); !errors.Is(err, errStarting) {
+	update := func() (bool, error) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return t.net.updateIPv6()
+	}
+	if changed, err = update(); !errors.Is(err, errStarting) {
 		return changed, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
@@ -118,19 +123,13 @@ func (t *Task) followIPv6(ctx context.Context) (changed bool, err error) {
 	if t.waitFor(ctx, t.connected) != nil {
 		return false, errStarting
 	}
-	return t.updateIPv6()
+	return update()
 }
 
 var (
 	errStarting   = errors.New("it is still starting")
 	errNotManaged = errors.New("its namespace belongs to a command, a sidecar or another engine")
 )
-
-func (t *Task) updateIPv6() (changed bool, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.net.updateIPv6()
-}
 
 func (n *taskNetwork) updateIPv6() (changed bool, err error) {
 	bridge := n.interfaces.bridge()

@@ -79,7 +79,8 @@ func (tm *taskMounts) warnings() (warnings []types.Warning) {
 	for _, m := range tm.list {
 		if mismatch := tm.volumes.Mismatch(m); mismatch != "" {
 			warnings = append(warnings, types.Warning{
-				Code: types.WarnVolumeOptions, Level: types.LevelWarning, Cause: fmt.Sprintf("Service %s: %s", tm.info.spec.ServiceName, mismatch),
+				Code: types.WarnVolumeOptions, Level: types.LevelWarning,
+				Cause:  fmt.Sprintf("Service %s: %s", tm.info.spec.ServiceName, mismatch),
 				Remedy: "Give the service the volume's options, or a volume of another name",
 			})
 		}

@@ -60,19 +60,23 @@ func newNamespace(info *taskInfo, hosts []sandbox.HostEntry, log *flowlog.Log, l
 // pid returns a process in the namespace, or 0 before the init has connected.
 func (ns *namespace) pid() int { return int(ns.member.Load()) }
 
-// connectionsForRules returns the open connections of the task's sandbox.
+// connectionsForRules returns the open connections, which new rules may have to end.
 func (ns *namespace) connectionsForRules() []firewall.Flow {
-	flows, err := connectionsOf(ns.pid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT })
+	flows, err := connectionsOf(ns.pid(), notIn(unix.BPF_TCP_TIME_WAIT))
 	if !ns.info.hasEnded() {
 		ns.info.warn("list its connections: new rules may leave them open", err)
 	}
 	return flows
 }
 
-// openConnections returns the task's connections, except those in some states.
-func (ns *namespace) openConnections(except ...uint64) []flowtrack.Flow {
-	flows, _ := connectionsOf(ns.pid(), func(state uint64) bool { return !slices.Contains(except, state) }) // the task may have ended
+// probeableConnections returns the connections that a probe does not harm: a handshake would answer with a reset.
+func (ns *namespace) probeableConnections() []flowtrack.Flow {
+	flows, _ := connectionsOf(ns.pid(), notIn(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV)) // the task may have ended
 	return flows
+}
+
+func notIn(states ...uint64) func(uint64) bool {
+	return func(state uint64) bool { return !slices.Contains(states, state) }
 }
 
 // connectionsOf returns the TCP connections and the connected UDP sockets in the network namespace of a process.

@@ -47,7 +47,8 @@ func (t *Task) prepareWithoutTUN() error {
 	if t.net.local, err = t.runner.claims.takeLocalPorts(targets); err != nil {
 		return err
 	}
-	t.proc.command.Env = envWithoutTUN(t.proc.command.Env, t.spec.Command == model.ImageWhoami, t.net.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
+	cmd := t.proc.command
+	cmd.Env = envWithoutTUN(cmd.Env, t.spec.Command == model.ImageWhoami, t.net.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
 	return nil
 }
 
@@ -103,7 +104,8 @@ func (n *taskNetwork) warnNotListening(ports localPorts) func(port uint16) {
 			return
 		}
 		once.Do(func() {
-			n.info.log.Warn("a task without TUN does not listen on the port that its environment names", "task", n.info.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
+			n.info.log.Warn("a task without TUN does not listen on the port that its environment names",
+				"task", n.info.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
 		})
 	}
 }

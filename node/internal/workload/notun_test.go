@@ -57,7 +57,7 @@ func TestEnvWithoutTUN(t *testing.T) {
 // TestAssignPorts checks that each task gets its own free ports, the same number for
 // TCP and UDP.
 func TestAssignPorts(t *testing.T) {
-	var c claims
+	c := newClaims()
 	targets := []directory.Port{{Protocol: directory.TCP, Target: 53}, {Protocol: directory.UDP, Target: 53}, {Protocol: directory.TCP, Target: 80}}
 	seen := map[uint16]bool{}
 	for i := range 20 {

@@ -99,6 +99,7 @@ func (t *Task) OpenPort(p Port) error {
 	return t.ports.open(p)
 }
 
+// open serves the first free number of p.
 func (hp *hostPorts) open(p Port) (err error) {
 	for _, number := range hp.numbersFor(p) {
 		port := hostPort{Protocol: p.Protocol, Target: p.Target, Published: number, hostIP: p.HostIP}
@@ -133,7 +134,7 @@ func (hp *hostPorts) forward(p *hostPort) (err error) {
 	local, port := hp.net.local, p.Port
 	m, target := hp.net.membership, hp.net.target
 	launched := !hp.net.state.isNew()
-	p.forward, err = m.ForwardToBackend(target.ns.flows, target.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	dial := func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if hp.info.bare {
 			return local.dial(ctx, network, port, hp.info.clientSource(!client.Addr().IsLoopback()))
 		}
@@ -145,8 +146,8 @@ func (hp *hostPorts) forward(p *hostPort) (err error) {
 			}
 		}
 		return target.dialServer(ctx, m, port, target.viaGateway(m, client))
-	})
-	if err == nil {
+	}
+	if p.forward, err = m.ForwardToBackend(target.ns.flows, target.backend, port, p.hostIP, dial); err == nil {
 		p.Port = p.forward.Port()
 		p.forward.SetSandbox(target.bridgeAddr)
 	}
@@ -197,7 +198,8 @@ func (hp *hostPorts) describe() (list []model.ContainerPort) {
 			p.hostIP = cmp.Or(p.forward.OnlyAt, p.hostIP)
 		}
 		list = append(list, model.ContainerPort{
-			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, hp.net.membership.PublishAddr()),
+			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published,
+			HostIP: cmp.Or(p.hostIP, hp.net.membership.PublishAddr()),
 		})
 	}
 	return list

@@ -85,7 +85,8 @@ func (pt *portTarget) showClient(protocol uint8, client netip.Addr, server netip
 // client is then bound to the address of the default route, and would miss all later datagrams to another one.
 func (pt *portTarget) serverAddr4(protocol uint8, server netip.AddrPort) netip.Addr {
 	to := pt.hostAddr.Load()
-	if protocol != encap.ProtocolUDP || to == nil || !pt.view.Load().Gateway.IsValid() || pt.ns.missesUDP(netip.AddrPortFrom(to.own4, server.Port())) {
+	if protocol != encap.ProtocolUDP || to == nil || !pt.view.Load().Gateway.IsValid() ||
+		pt.ns.missesUDP(netip.AddrPortFrom(to.own4, server.Port())) {
 		return server.Addr()
 	}
 	return to.own4

@@ -132,7 +132,7 @@ func (t *Task) recordLocked() *record {
 		Local: t.net.local, Device: t.net.ownDevice, Stored: t.owner == ownerContainer,
 	}
 	if t.owner == ownerService {
-		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.recordedDelayLocked()
+		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.delay.recorded(t.state)
 		rec.Task.Stopping, rec.Task.SentSignal = t.state.stopping(), t.proc.sentSignal
 		if setting := t.target.clients.Load(); setting.SpecVersion != 0 {
 			rec.Task.Clients = setting

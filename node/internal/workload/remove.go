@@ -62,7 +62,8 @@ func (t *Task) endLocked() {
 	t.ports.close()
 	t.ns.guard.Remove()
 	t.net.releaseClaims()
-	if !t.proc.end() && t.owner == ownerService && (t.proc.session != nil || t.proc.init.isInit()) { // a record may be older than the last boot
+	// isInit, because a record may be older than the last boot.
+	if exited := t.proc.end(); !exited && t.owner == ownerService && (t.proc.session != nil || t.proc.init.isInit()) {
 		t.runner.remnants.add(t.proc.init, t.spec)
 	}
 	switch t.owner { // a container publishes its own end, once its state shows that

@@ -42,7 +42,8 @@ func (ns *namespace) abortConnections(m *overlay.Membership, match func(local, r
 	defer cancel()
 	wait := backoff.New(firstAbortWait, lastAbortWait)
 	for attempt := 0; ; attempt++ {
-		flows := slices.DeleteFunc(ns.openConnections(unix.BPF_TCP_TIME_WAIT), func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
+		flows, _ := connectionsOf(ns.pid(), notIn(unix.BPF_TCP_TIME_WAIT)) // the task may have ended
+		flows = slices.DeleteFunc(flows, func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
 		if m.Switch().ProbeConnections(ctx, ns.host, flows, attempt) == 0 || !wait.Wait(ctx) {
 			return done
 		}
@@ -57,7 +58,8 @@ func (n *taskNetwork) abortLostIPv6() (done func()) {
 			unrouted = append(unrouted, in.Addrs[1])
 		}
 	}
-	if device := cmp.Or(n.interfaces.exit(), n.interfaces.bridge()); len(device.Routes6) > 0 || !device.Gateway6.IsValid() && len(device.Addrs) > 1 {
+	device := cmp.Or(n.interfaces.exit(), n.interfaces.bridge())
+	if len(device.Routes6) > 0 || !device.Gateway6.IsValid() && len(device.Addrs) > 1 {
 		unrouted = nil
 	}
 	return n.ns.abortConnections(n.membership, func(local, remote netip.Addr) bool {
@@ -75,7 +77,7 @@ func (t *Task) probeConnections() {
 	ctx, cancel := context.WithTimeout(context.Background(), probePause+abortTimeout)
 	defer cancel()
 	probe := func(attempt int) int {
-		flows := t.ns.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV) // a handshake would answer with a reset
+		flows := t.ns.probeableConnections()
 		return t.currentMembership().Switch().ProbeConnections(ctx, t.ns.host, flows, attempt)
 	}
 	if probe(0) > 0 && backoff.Sleep(ctx, probePause) && !t.hasEnded() {
@@ -108,7 +110,7 @@ func (n *taskNetwork) hasDeviceOn(networkID string) bool {
 
 // resetForgotten is one round for one task. A probe does no harm to a connection that is alive.
 func (ns *namespace) resetForgotten(m *overlay.Membership, before, now *directory.Snapshot, vtep netip.Addr) {
-	flows := slices.DeleteFunc(ns.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV), func(f flowtrack.Flow) bool {
+	flows := slices.DeleteFunc(ns.probeableConnections(), func(f flowtrack.Flow) bool {
 		ep := now.Endpoints.At(f.Remote.Addr()) // a VIP or a client of a published port may stand for any node
 		return ep != nil && ep.VTEP != vtep
 	})

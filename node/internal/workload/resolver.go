@@ -204,9 +204,6 @@ func (n *taskNetwork) nameServerRoute() func(netip.AddrPort) (netip.AddrPort, re
 		if isInternal || addr.IsLoopback() || addr.IsUnspecified() || onLink && !slices.Contains(gateways, addr) {
 			return server, fromSandbox
 		}
-		if m == nil {
-			return server, nil
-		}
 		if to, ok := m.NameServer(server, gateways); ok {
 			return to, nil
 		}

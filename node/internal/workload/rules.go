@@ -57,7 +57,8 @@ func (n *taskNetwork) protect(in *networkInterface, connections func() []firewal
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		service = access.Service{ID: b.ID, HadRules: policy.Guards(n.info.spec.ServiceLabels), Published: b.Ports, Header: n.target.headerPorts()}
+		hadRules := policy.Guards(n.info.spec.ServiceLabels)
+		service = access.Service{ID: b.ID, HadRules: hadRules, Published: b.Ports, Header: n.target.headerPorts()}
 	case n.standsFor != nil:
 		service = *n.standsFor
 	default:
@@ -78,6 +79,7 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 	t.net.standFor(&access.Service{ID: serviceID, HadRules: policy.Guards(labels)})
 }
 
+// standFor applies the rules of a service to the connected interfaces that have none.
 func (n *taskNetwork) standFor(service *access.Service) {
 	n.standsFor = service
 	for _, in := range n.interfaces {

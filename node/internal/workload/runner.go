@@ -59,7 +59,7 @@ type Runner struct {
 	log     *slog.Logger
 	files   recordFiles
 	server  *sandbox.Server // nil before Listen
-	claims  claims
+	claims  *claims
 	dropped dropWarnings
 	// localhost has the published ports under `ovnd test`; nil: they listen on the machine.
 	localhost *localhost.Ports
@@ -85,7 +85,9 @@ func New(cfg Config, swarm Swarm) (*Runner, error) {
 	r := &Runner{
 		cfg: cfg, swarm: swarm, log: cfg.Node.Log, files: recordFiles{dir: statedir.Sandboxes.In(cfg.Folders.RunDir)},
 		starting: semaphore.NewWeighted(startSlots()), joined: make(chan struct{}),
-		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
+		byID: make(map[string]*Task), byTaskID: make(map[string]*Task), claims: newClaims(),
+		remnants:    remnants{byInit: make(map[process]*model.Task)},
+		slotVolumes: slotVolumes{chosen: make(map[string][]model.TaskMount)},
 	}
 	r.noIPv6.Store(cfg.Node.NoIPv6)
 	cfg.Overlay.PeerRestarted = r.resetForgotten

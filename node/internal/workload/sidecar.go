@@ -171,7 +171,7 @@ func (t *Task) hasConnections() bool {
 		if in.stack != nil {
 			return len(in.stack.Connections()) > 0
 		}
-		flows, _ := connectionsOf(os.Getpid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT }) // unknown counts as none
+		flows, _ := connectionsOf(os.Getpid(), notIn(unix.BPF_TCP_TIME_WAIT)) // unknown counts as none
 		return slices.ContainsFunc(flows, func(f firewall.Flow) bool { return f.Local.Addr() == in.addr() })
 	})
 }
@@ -249,6 +249,7 @@ func (n *taskNetwork) startSidecarResolver() {
 		}
 	}
 	if err != nil {
-		n.info.log.Info("an application beside this node can use the addresses of its networks, but not their names: the node cannot change its resolv.conf", "task", n.info.Name(), "reason", err)
+		n.info.log.Info("an application beside this node can use the addresses of its networks, but not their names: the node cannot change its resolv.conf",
+			"task", n.info.Name(), "reason", err)
 	}
 }

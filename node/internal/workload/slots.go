@@ -200,9 +200,6 @@ func (r *remnants) add(init process, spec *model.Task) {
 	if _, listed := r.byInit[init]; listed {
 		return
 	}
-	if r.byInit == nil {
-		r.byInit = make(map[process]*model.Task)
-	}
 	r.byInit[init] = spec
 	go r.watch(init)
 }

@@ -33,9 +33,6 @@ func (r *Runner) useSlotVolumes(id string, spec *model.Task, img *image.Image) e
 	if err != nil {
 		return err
 	}
-	if v.chosen == nil {
-		v.chosen = make(map[string][]model.TaskMount)
-	}
 	spec.Mounts, v.chosen[id] = mounts, mounts
 	return nil
 }

@@ -28,6 +28,7 @@ func TestTransitions(t *testing.T) {
 			changed := task.transitionLocked(e)
 			to := task.state
 			reached[to] = true
+			inService := from.live() && !from.isNew() && from != stateRunning
 			for rule, holds := range map[string]bool{
 				"the result tells whether the state has changed": changed == (to != from),
 				"no task goes back":                           to >= from,
@@ -37,7 +38,7 @@ func TestTransitions(t *testing.T) {
 				"a task is launched once":                     e != eventLaunch && e != eventRun || !changed || from.isNew(),
 				"only a starting task becomes ready":          e != eventReady || changed == (from == stateStarting),
 				"a task leaves its service once":              e != eventWithdraw || changed == (!from.stopping() && to.stopping()),
-				"a task of a service can leave it":            e != eventWithdraw || to.stopping() || from.isNew() || from == stateRunning || !from.live(),
+				"a task of a service can leave it":            e != eventWithdraw || !inService || to.stopping(),
 				"a stopping task gets no traffic again":       !from.stopping() || to.stopping() || !to.live(),
 				"a ready task keeps its names until it ends":  !from.wasReady() || to.wasReady() || !to.live(),
 				"a delay neither ends nor begins the traffic": e != eventDelay || to.stopping() == from.stopping(),
@@ -56,7 +57,7 @@ func TestResume(t *testing.T) {
 	for saved, want := range map[state]state{
 		stateStarting: stateStarting, stateAbandoned: stateAbandoned, stateRunning: stateRunning, stateReady: stateReady,
 		stateDraining: stateDraining, stateEnded: stateEnded,
-		stateLeaving: stateDelaying, stateWithdrawing: stateDelaying, stateDelaying: stateDelaying, // see recordedDelayLocked
+		stateLeaving: stateDelaying, stateWithdrawing: stateDelaying, stateDelaying: stateDelaying, // see drainDelay.recorded
 	} {
 		task := taskIn(r, saved)
 		if saved == stateRunning {

@@ -61,7 +61,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	t.pause = &taskPause{info: info, liveInit: t.liveInit, save: t.save}
 	t.net = taskNetwork{
 		info: info, state: &t.state, proc: &t.proc, ns: ns, target: t.target, save: t.saveLocked, watchQueries: t.health.watchQueries,
-		overlay: r.cfg.Overlay, claims: &r.claims, nodeNoIPv6: &r.noIPv6, vethOnly: !r.cfg.TUN.Sandboxes, membership: m, box: box,
+		overlay: r.cfg.Overlay, claims: r.claims, nodeNoIPv6: &r.noIPv6, vethOnly: !r.cfg.TUN.Sandboxes, membership: m, box: box,
 	}
 	t.ports = hostPorts{info: info, net: &t.net, localhost: r.localhost, addrs: t.networkAddrs}
 	return t
