@@ -12,7 +12,7 @@
 //
 // state.go has the table of the states between these steps. A restored task replays its record through that table.
 //
-// A [Task] consists of parts, none of which knows the Task:
+// A [Task] consists of parts. None of them has a pointer to the Task:
 //
 //	taskinfo.go       who the task is; every part knows that
 //	processes.go      its init and command

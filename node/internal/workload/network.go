@@ -17,8 +17,8 @@ import (
 // Task.mu guards it.
 type taskNetwork struct {
 	info         *taskInfo
-	state        *state       // the network only reads it
-	proc         *taskProcess // the same
+	state        *state       // of the task; the network only reads it
+	proc         *taskProcess // the network only reads it
 	ns           *namespace
 	target       *portTarget
 	save         func() error                                    // writes the task's record
