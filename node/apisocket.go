@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/apiserver"
-	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/tcp/serving"
 	"github.com/ovnd/ovnd/internal/wakeup"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
 // socketCheckInterval is the time between two checks whether the API's socket is
@@ -37,8 +37,6 @@ type apiSocket struct {
 	work      sync.WaitGroup
 }
 
-var _ localsock.Admitter = (*apiSocket)(nil)
-
 // listenAPI calls recreated each time that it has created the socket again.
 func listenAPI(path string, shared *dockersocket.Dir, log *slog.Logger, recreated func()) (*apiSocket, error) {
 	lns, err := openAPISocket(path, shared)
@@ -50,28 +48,28 @@ func listenAPI(path string, shared *dockersocket.Dir, log *slog.Logger, recreate
 	return s, nil
 }
 
-// apiListeners are the listeners of an apiSocket.
-type apiListeners struct{ own, ofTasks net.Listener }
+// A socketPair has the two listeners of an apiSocket.
+type socketPair struct{ own, ofTasks net.Listener }
 
 // close removes the own socket.
-func (l apiListeners) close() {
+func (l socketPair) close() {
 	_ = l.ofTasks.Close()
 	_ = l.own.Close()
 }
 
 // openAPISocket creates the socket at path, and shares it with tasks.
-func openAPISocket(path string, shared *dockersocket.Dir) (lns apiListeners, err error) {
+func openAPISocket(path string, shared *dockersocket.Dir) (lns socketPair, err error) {
 	if lns.own, err = apiserver.Listen(path); err != nil {
-		return apiListeners{}, err
+		return socketPair{}, err
 	}
 	if lns.ofTasks, err = shared.Share(); err != nil {
-		return apiListeners{}, errors.Join(err, lns.own.Close())
+		return socketPair{}, errors.Join(err, lns.own.Close())
 	}
 	return lns, nil
 }
 
 // serve accepts connections until Close, on lns and on the listeners that replace them.
-func (s *apiSocket) serve(lns apiListeners) {
+func (s *apiSocket) serve(lns socketPair) {
 	file, _ := os.Lstat(s.path)
 	s.startAccepting(lns)
 	warned := false
@@ -101,7 +99,7 @@ func (s *apiSocket) serve(lns apiListeners) {
 	lns.close()
 }
 
-func (s *apiSocket) startAccepting(lns apiListeners) {
+func (s *apiSocket) startAccepting(lns socketPair) {
 	s.work.Go(func() { s.accept(lns.own) })
 	s.work.Go(func() { s.accept(lns.ofTasks) })
 }
@@ -144,8 +142,14 @@ func (s *apiSocket) Addr() net.Addr { return &net.UnixAddr{Name: s.path, Net: "u
 // Admits implements localsock.Admitter.
 func (s *apiSocket) Admits(conn net.Conn, peer *unix.Ucred) bool { return s.shared.Admits(conn, peer) }
 
-// readsOnly implements [apiserver.Config.ReadsOnly].
-func (n *Node) readsOnly(conn net.Conn) func() bool {
+// An apiListener adds the mounts of tasks to an apiSocket. It implements [apiserver.Listener].
+type apiListener struct {
+	*apiSocket
+	tasks *workload.Runner
+}
+
+// ReadsOnly implements [apiserver.Listener].
+func (l apiListener) ReadsOnly(conn net.Conn) func() bool {
 	client := dockersocket.ClientOf(conn)
-	return func() bool { return n.images.Socket.ReadsOnly(client, n.tasks.BindsOf(client.Lineage)) }
+	return func() bool { return l.shared.ReadsOnly(client, l.tasks.BindsOf(client.Lineage)) }
 }

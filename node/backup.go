@@ -31,8 +31,6 @@ const (
 	maxImageNames = 64 << 10
 )
 
-var _ apiserver.BackupBackend = (*Node)(nil)
-
 // Backup implements apiserver.BackupBackend.
 func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others apiserver.NodeVolumes) (apiserver.BackupFunc, error) {
 	if req.NoVolumes && (req.AllVolumes || len(req.Volumes) > 0) {

@@ -46,7 +46,7 @@ func (n *Node) serveChannel(ctx context.Context, m *overlay.Membership) {
 	m.ServeOnIngress(ctx, channel.Port, func(ln net.Listener) error { return n.channel.Serve(ln, m.TLSConfig) })
 }
 
-// nodeDialer implements apiserver.NodeDialer.
+// nodeDialer implements remote.Dialer.
 type nodeDialer struct{ node *Node }
 
 func (d nodeDialer) NodeID() string { return d.node.cluster.NodeID() }

@@ -7,7 +7,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/node/internal/workload"
@@ -85,19 +84,11 @@ func (b checkBackend) OpenPorts(id string) (diagnose.Ports, error) {
 	return t.OpenPorts()
 }
 
-// guestCheckBackend implements apiserver.CheckBackend and apiserver.GuestChecker for a guest.
+// guestCheckBackend implements apiserver.CheckBackend for a guest's containers.
 type guestCheckBackend struct {
 	checkBackend
 	guest *guestNode
 }
-
-var _ apiserver.GuestChecker = guestCheckBackend{}
-
-func (b guestCheckBackend) Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
-	return b.guest.programs.Check(ctx, req)
-}
-
-func (b guestCheckBackend) View() diagnose.View { return b.guest.programs.View() }
 
 func (b guestCheckBackend) Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error) {
 	t, err := b.task(id)

@@ -3,14 +3,11 @@ package node
 import (
 	"errors"
 
-	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
-// faultBackend implements apiserver.FaultBackend.
+// faultBackend implements faults.Backend.
 type faultBackend struct{ node *Node }
-
-var _ apiserver.FaultBackend = faultBackend{}
 
 func (b faultBackend) SurveyFault(f *fault.Fault) fault.Survey {
 	survey := b.node.tasks.SurveyFault(f)

@@ -81,8 +81,3 @@ func (b flowBackend) SaveFlows(ctx context.Context) error {
 		return fmt.Errorf("cannot write the flow log: %w", ctx.Err())
 	}
 }
-
-// A currentPolicy gives the API the rules of services.
-type currentPolicy func() *policy.Policy
-
-func (f currentPolicy) Current() *policy.Policy { return f() }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"net/netip"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
@@ -15,18 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/overlay"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
-
-// openAPI serves a guest's part of Docker's API and of ovnd's own calls.
-func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
-	cfg := g.localAPI(g.Counters, g.Status)
-	cfg.AsGuest = &apiserver.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
-	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
-	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
-	cfg.Check = guestCheckBackend{checkBackend{g.Node}, g}
-	return g.serveAPI(ctx, cfg, g.programs.OpenOwn)
-}
 
 // swarmInfo returns the swarm's part of `docker info`.
 func (g *guestNode) swarmInfo() swarm.Info {
@@ -98,6 +88,19 @@ func (b guestNetworks) GetNetworks(ctx context.Context) ([]network.Network, erro
 	return withLocal(b.overlay, invited), err
 }
 
+func (b guestNetworks) MatchNetworks(ctx context.Context, _ string) ([]network.Network, error) {
+	return b.GetNetworks(ctx)
+}
+
+func (b guestNetworks) GetNetwork(ctx context.Context, term string) (network.Inspect, error) {
+	all, err := b.GetNetworks(ctx)
+	if err != nil {
+		return network.Inspect{}, err
+	}
+	found, err := apiserver.FindNetwork(all, term)
+	return network.Inspect{Network: found}, err
+}
+
 func (b guestNetworks) CreateNetwork(_ context.Context, req network.CreateRequest) (id, warning string, err error) {
 	if isLocalRequest(&req) {
 		return createLocal(b.overlay, req)
@@ -119,4 +122,12 @@ func (b guestNetworks) Snapshot(id string) (snap *directory.Snapshot, self strin
 	return b.overlay.Store.Load(id), overlay.GuestName
 }
 
-func (guestNetworks) Sealing(string) *types.NetworkSealing { return nil }
+// A guest does not know how many addresses are in use, and exchanges no packets with other nodes or VXLAN devices.
+
+func (guestNetworks) NetworkStatus(context.Context, string) (*network.Status, error) {
+	return nil, errGuestNetworks
+}
+
+func (guestNetworks) Sealing(string) *types.NetworkSealing                   { return nil }
+func (guestNetworks) Packets(string, netip.Addr) string                      { return "" }
+func (guestNetworks) DeviceHosts(*directory.Snapshot) []directory.DeviceHost { return nil }

@@ -20,8 +20,7 @@ func (n *Node) volumeCopier() model.VolumeCopier {
 		Self:   func() string { return n.cluster.NodeID() },
 		Grants: &n.grants,
 		Run: func(ctx context.Context, nodeID string, step volumecopy.Step, report func(volumecopy.Report)) error {
-			cfg := apiserver.Config{Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, VolumeAgent: n.volumeAgent}
-			return apiserver.RunVolumeSteps(cfg)(ctx, nodeID, step, report)
+			return apiserver.RunVolumeSteps(n.cluster, nodeDialer{n}, n.volumeAgent)(ctx, nodeID, step, report)
 		},
 		NodeName: func(nodeID string) string {
 			node, _ := n.cluster.GetNode(nodeID) // the ID does too

@@ -19,10 +19,7 @@ type lazyVolumeFinder struct{ node *Node }
 // FindVolumes implements model.VolumeFinder.
 func (f lazyVolumeFinder) FindVolumes(ctx context.Context, nodeIDs []string, q model.VolumeQuery) map[string]model.VolumeAnswer {
 	n := f.node
-	return apiserver.NewVolumeFinder(apiserver.Config{
-		Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, Containers: n.containers,
-		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers),
-	}).FindVolumes(ctx, nodeIDs, q)
+	return apiserver.NewVolumeFinder(n.cluster, nodeDialer{n}, n.containers, n.volumeBackend()).FindVolumes(ctx, nodeIDs, q)
 }
 
 // volumeClaims returns the volumes that the swarm's services name. Workers know them too, from the feed of rules.

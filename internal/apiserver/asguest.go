@@ -7,40 +7,19 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/router"
-	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
 	"github.com/ovnd/ovnd/internal/apiserver/faults"
 )
 
-// GuestConfig takes the place of a [SwarmBackend] on a guest.
-type GuestConfig struct {
-	// Info returns the Swarm part of /info.
-	Info func() swarm.Info
-	// Leave ends the guest's access for good, and makes it stop.
-	Leave func() error
-	// Refusal is the answer to calls that manage the swarm.
-	Refusal string
-}
+// A GuestState returns the Swarm part of a guest's /info. It implements [SwarmState].
+type GuestState func() swarm.Info
 
-// A swarmState describes the place of a member or guest in its swarm; see [SwarmBackend].
-type swarmState interface {
-	Info(ctx context.Context) swarm.Info
-	Status() string
-}
+// Info implements [SwarmState].
+func (g GuestState) Info(context.Context) swarm.Info { return g() }
 
-func (cfg *Config) swarmState() swarmState {
-	if cfg.AsGuest != nil {
-		return guestState{cfg.AsGuest.Info}
-	}
-	return cfg.Swarm
-}
-
-type guestState struct{ info func() swarm.Info }
-
-func (g guestState) Info(context.Context) swarm.Info { return g.info() }
-
-func (g guestState) Status() string {
-	state := g.info().LocalNodeState
+// Status implements [SwarmState].
+func (g GuestState) Status() string {
+	state := g().LocalNodeState
 	if state == swarm.LocalNodeStateActive {
 		return string(state) + "/guest"
 	}
@@ -50,20 +29,18 @@ func (g guestState) Status() string {
 // managerPaths begin the calls that a guest refuses.
 var managerPaths = []string{
 	"/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs",
-	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances", "/ovnd/backup", "/ovnd/handover", faults.Path, "/ovnd/stack",
+	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances",
+	"/ovnd/backup", "/ovnd/handover", faults.Path, "/ovnd/stack", "/ovnd/keys",
 }
 
-// swarmRoutes serves the calls that manage the swarm. Of these a guest has only /swarm/leave.
-func swarmRoutes(cfg Config) router.Router {
-	g := cfg.AsGuest
-	if g == nil {
-		return delayLogFlushes(swarmrouter.NewRouter(cfg.Swarm))
-	}
-	list := routes{router.NewPostRoute("/swarm/leave", func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
-		return g.Leave()
+// GuestSwarmRoutes answers a guest's calls that manage the swarm. /swarm/leave calls leave, and all others fail with
+// the text refusal.
+func GuestSwarmRoutes(leave func() error, refusal string) []router.Route {
+	list := []router.Route{router.NewPostRoute("/swarm/leave", func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
+		return leave()
 	})}
 	refuse := func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
-		return cerrdefs.ErrUnavailable.WithMessage(g.Refusal) // a worker's status
+		return cerrdefs.ErrUnavailable.WithMessage(refusal) // a worker's status
 	}
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
 		for _, path := range managerPaths {

@@ -9,11 +9,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
-	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
-	"github.com/ovnd/ovnd/internal/apiserver/faults"
 	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -26,9 +24,6 @@ import (
 // CLI prints the error's text behind "Error response from daemon: ". All methods may be
 // called from several goroutines.
 
-// A FaultBackend applies faults to this node's packets.
-type FaultBackend = faults.Backend
-
 // NetworkBackend manages the networks. This package resolves names, ID prefixes and
 // filters: methods get whole IDs, and return lists unfiltered.
 type NetworkBackend interface {
@@ -40,6 +35,15 @@ type NetworkBackend interface {
 	// the swarm, a worker those on which it has an endpoint. Peers may be empty. The
 	// caller may change the slice, but not the maps in it.
 	GetNetworks(ctx context.Context) ([]network.Network, error)
+	// MatchNetworks is GetNetworks, but may leave out the networks that have neither the name term nor an ID that
+	// begins with it.
+	MatchNetworks(ctx context.Context, term string) ([]network.Network, error)
+	// GetNetwork returns a network of the swarm by its ID, name or ID prefix. On a member, bridge
+	// and host have an ID too, because the docker CLI looks them up before it creates a
+	// service on them.
+	GetNetwork(ctx context.Context, id string) (network.Inspect, error)
+	// NetworkStatus returns the use of a network's addresses, or nil if it is unknown. It fails except on a manager.
+	NetworkStatus(ctx context.Context, id string) (*network.Status, error)
 	// RemoveNetwork removes a network. The error for one in use contains the words "is
 	// in use".
 	RemoveNetwork(ctx context.Context, id string) error
@@ -51,38 +55,26 @@ type NetworkBackend interface {
 	// for nodes without a session the error. It returns nil if the network is not
 	// encrypted or this node has no endpoint on it.
 	Sealing(id string) *types.NetworkSealing
-}
-
-// A PacketsBackend is a [NetworkBackend] that knows which packets are sealed.
-type PacketsBackend interface {
 	// Packets returns the value of [types.Peer].Packets for a peer on a network.
 	Packets(networkID string, peer netip.Addr) string
+	// DeviceHosts returns the hosts that this node knows behind a network's external VXLAN devices.
+	DeviceHosts(*directory.Snapshot) []directory.DeviceHost
 }
 
-// A SwarmNetworkBackend is a [NetworkBackend] that also knows the predefined networks
-// bridge and host, and the swarm's allocated addresses.
-type SwarmNetworkBackend interface {
-	// GetNetwork returns a network of the swarm by its ID, name or ID prefix. Bridge
-	// and host have an ID too, because the docker CLI looks them up before it creates a
-	// service on them.
-	GetNetwork(ctx context.Context, id string) (network.Inspect, error)
-	// MatchNetworks is GetNetworks, but may leave out the networks that have neither the name term nor an ID that
-	// begins with it.
-	MatchNetworks(ctx context.Context, term string) ([]network.Network, error)
-	// NetworkStatus returns the use of a network's addresses, or nil if it is unknown. It fails on a worker.
-	NetworkStatus(ctx context.Context, id string) (*network.Status, error)
-}
-
-// SwarmBackend is moby's own backend for /swarm, /nodes, /services, /tasks, /secrets
-// and /configs, with this node's state in the swarm.
-type SwarmBackend interface {
-	swarmrouter.Backend
+// SwarmState describes the place of a member or a guest in its swarm.
+type SwarmState interface {
 	// Info is the Swarm part of /info. On a manager, where ControlAvailable
 	// is set, Cluster must be too: the docker CLI reads it unchecked.
 	Info(ctx context.Context) swarm.Info
 	// Status is the Swarm header of /_ping: the local node's state, followed
-	// by "/manager" or "/worker" where it is in a swarm.
+	// by "/manager", "/worker" or "/guest" if it is in a swarm.
 	Status() string
+}
+
+// A ContainerStore manages all containers of this node.
+type ContainerStore interface {
+	ContainerBackend
+	StoredContainers
 }
 
 // ContainerBackend manages the sandboxes of this node, which are containers to Docker's
@@ -132,20 +124,15 @@ type System struct {
 	StateDir string
 	// Version of ovnd, without a leading v; Commit and BuildTime may be empty.
 	Version, Commit, BuildTime string
-	// Running counts the running sandboxes. It is ignored if there is a
-	// ContainerBackend.
-	Running int
 	// Labels of the engine, as NAME=VALUE.
 	Labels []string
 	// Controllers are the limits that work here: some of cpu, memory and pids.
 	Controllers []string
-	// Warnings for `docker info`, one per line.
-	Warnings []string
 	// Registries are the settings for registries.
 	Registries image.Registries
 }
 
-// OvndBackend serves ovnd's own calls.
+// OvndBackend serves the calls about the node's life cycle and its sandboxes.
 type OvndBackend interface {
 	// Attach allocates addresses for a sandbox that is about to start. [CheckAttach]
 	// has checked the request. If ctx ends, the caller has disconnected and all
@@ -165,7 +152,4 @@ type OvndBackend interface {
 	OpenUnlisted(id string) (apicore.ProxySession, error)
 	// SetIPv6 turns IPv6 on or off for the node's tasks.
 	SetIPv6(ctx context.Context, on bool) types.IPv6Response
-	// Keys describes the swarm's shared keys, and ReplaceKeys replaces them.
-	Keys() types.Keys
-	ReplaceKeys(ctx context.Context) error
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apiserver/remote"
 )
 
 // maxTrailerError limits the error in a trailer, in bytes: Go's client reads trailers of 4 KiB.
@@ -21,15 +22,11 @@ type BackupFunc func(context.Context, io.Writer) (types.BackupResult, error)
 // A BackupBackend makes backups of a manager.
 type BackupBackend interface {
 	// Backup checks the request. ctx limits only the check.
-	// If others is not nil, the archive has the volumes of other nodes too.
 	Backup(ctx context.Context, req types.BackupRequest, others NodeVolumes) (BackupFunc, error)
-	VolumeSource
 }
 
-func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []router.Route {
-	if backend == nil {
-		return nil
-	}
+// BackupRoutes serves /ovnd/backup.
+func BackupRoutes(backend BackupBackend, others *remote.Client) []router.Route {
 	return []router.Route{router.NewPostRoute("/ovnd/backup", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var req types.BackupRequest
 		if err := httputils.ReadJSON(r, &req); err != nil {
@@ -37,12 +34,8 @@ func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []
 		}
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
-		defer context.AfterFunc(stop, func() { cancel(nil) })()
-		var others NodeVolumes
-		if rm.Nodes != nil {
-			others = nodeVolumes{rm}
-		}
-		write, err := backend.Backup(ctx, req, others)
+		defer context.AfterFunc(others.Streams, func() { cancel(nil) })()
+		write, err := backend.Backup(ctx, req, nodeVolumes{others})
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/apiserver/remote"
 )
@@ -55,15 +54,6 @@ type NodeVolumes interface {
 	List(ctx context.Context, nodes []swarm.Node, expected []string) []VolumeList
 	// Fetch passes read what the node's SendVolumes writes.
 	Fetch(ctx context.Context, node *swarm.Node, names []string, pause bool, read func(io.Reader) error) error
-}
-
-// backupRoutesForManagers are the routes that a manager calls on other nodes for its backup.
-func backupRoutesForManagers(streams context.Context, cfg Config, a *audit) []router.Route {
-	if cfg.Backup == nil {
-		return nil
-	}
-	s := backupServer{streams: streams, source: cfg.Backup, audit: a}
-	return []router.Route{router.NewGetRoute(volumeListPath, s.list), router.NewGetRoute(volumeFilesPath, s.files)}
 }
 
 // A backupServer answers a manager's nodeVolumes.
@@ -122,12 +112,12 @@ func volumeNames(r *http.Request) ([]string, error) {
 }
 
 // nodeVolumes implements NodeVolumes by the managers' channel.
-type nodeVolumes struct{ rm *forwarder }
+type nodeVolumes struct{ rm *remote.Client }
 
 func (v nodeVolumes) List(ctx context.Context, nodes []swarm.Node, expected []string) []VolumeList {
 	query := url.Values{"names": {strings.Join(expected[:min(len(expected), MaxNodeVolumes)], " ")}}
 	lists := make([]VolumeList, len(nodes))
-	for i, a := range remote.Ask[VolumeList](ctx, v.rm.Client, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout, remote.MaxAnswer) {
+	for i, a := range remote.Ask[VolumeList](ctx, v.rm, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout, remote.MaxAnswer) {
 		if lists[i].Err = a.Err; a.Err == nil {
 			lists[i] = *a.Value
 		}

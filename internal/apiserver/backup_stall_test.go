@@ -17,7 +17,6 @@ import (
 // A stalledBackup is a backend, and a client that reads nothing until the backup's context ends.
 type stalledBackup struct {
 	*httptest.ResponseRecorder
-	VolumeSource
 	ctx context.Context
 }
 
@@ -40,7 +39,7 @@ func TestBackupOfStalledClientEnds(t *testing.T) {
 		s := &stalledBackup{ResponseRecorder: httptest.NewRecorder()}
 		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/ovnd/backup", strings.NewReader("{}"))
 		req.Header.Set("Content-Type", "application/json")
-		err := backupRoutes(t.Context(), s, &forwarder{Client: new(remote.Client)})[0].Handler()(t.Context(), s, req, nil)
+		err := BackupRoutes(s, &remote.Client{Streams: t.Context()})[0].Handler()(t.Context(), s, req, nil)
 		if err != nil || !errors.Is(context.Cause(s.ctx), errStalled) {
 			t.Errorf("the backup ends with %v, %v", err, context.Cause(s.ctx))
 		}

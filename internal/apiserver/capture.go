@@ -26,16 +26,15 @@ type CaptureBackend interface {
 
 const capturePath = "/ovnd/capture"
 
-func captureRoutes(streams context.Context, backend CaptureBackend, rm *forwarder) []router.Route {
-	if backend == nil {
-		return nil
-	}
+// CaptureRoutes serves /ovnd/capture. A manager passes the capture of another node's task on to that node.
+func (s *Server) CaptureRoutes(backend CaptureBackend, others *remote.Client) []router.Route {
+	rm := &forwarder{others, s.containers}
 	return []router.Route{router.NewPostRoute(capturePath, func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		req, err := readCapture(r)
 		if err != nil {
 			return err
 		}
-		notHere := sendCapture(ctx, streams, w, backend, req)
+		notHere := sendCapture(ctx, s.streams, w, backend, req)
 		if !cerrdefs.IsNotFound(notHere) {
 			return notHere
 		}

@@ -10,61 +10,62 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/apiserver/faults"
 	"github.com/ovnd/ovnd/internal/apiserver/remote"
 	"github.com/ovnd/ovnd/internal/cluster/channel"
+	"github.com/ovnd/ovnd/internal/cluster/volumecopy"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// channelRoutes are all that a manager may call on another node. docs/reference/security.md lists them.
-func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route {
-	if cfg.Containers == nil || cfg.Nodes == nil {
-		return nil
-	}
-	tasks := tasksOnly{cfg.Containers}
-	a := &containerAPI{backend: tasks, events: cfg.Events, execs: e, stored: cfg.Stored, images: cfg.Images, forManager: &audit{cfg.Log, cfg.Nodes}}
-	logged := a.forManager.logged
-	list := []router.Route{
+// ChannelRoutes returns all routes that a manager may call on this node. docs/reference/security.md lists them.
+func (s *Server) ChannelRoutes(
+	capture CaptureBackend, check CheckBackend, source VolumeSource, agent *volumecopy.Agent,
+	flows FlowBackend, injector faults.Backend, counters CounterBackend, others *remote.Client,
+) []router.Route {
+	log := &audit{s.log, others.Nodes}
+	a, logged := s.containerAPI(tasksOnly{s.containers}), log.logged
+	a.forManager = log
+	backup := backupServer{s.streams, source, log}
+	volumes := managersVolumes{volumeFinder{others, s.containers, s.volumes}, log}
+	borrower := faults.NewBorrower(injector, s.containers, log.record)
+	return []router.Route{
 		router.NewGetRoute("/containers/{name:.*}/json", logged("inspect", a.inspect)),
 		router.NewGetRoute("/containers/{name:.*}/logs", logged("logs", a.logs)),
 		router.NewGetRoute("/containers/{name:.*}/top", logged("top", a.top)),
+		router.NewGetRoute("/containers/{name:.*}/stats", logged("stats", a.stats)),
 		router.NewPostRoute("/containers/{name:.*}/stop", logged("stop", a.stopOne)),
 		router.NewPostRoute("/containers/{name:.*}/kill", logged("kill", a.kill)),
+		router.NewPostRoute("/containers/{name:.*}/pause", logged("pause", a.pause)),
+		router.NewPostRoute("/containers/{name:.*}/unpause", logged("unpause", a.unpause)),
+		router.NewHeadRoute("/containers/{name:.*}/archive", logged("stat file", a.statArchive)),
+		router.NewGetRoute("/containers/{name:.*}/archive", logged("copy from", a.getArchive)),
+		router.NewPutRoute("/containers/{name:.*}/archive", logged("copy to", a.putArchive)),
 		router.NewPostRoute("/containers/{name:.*}/exec", a.execCreate), // it logs the command
 		router.NewGetRoute("/exec/{id:.*}/json", a.execInspect),
 		router.NewPostRoute("/exec/{id:.*}/start", a.execStart),
 		router.NewPostRoute("/exec/{id:.*}/resize", a.execResize),
+
+		router.NewPostRoute(capturePath, a.captureTask(s.streams, capture)),
+		router.NewGetRoute(tracePath, a.traceTask(check)),
+		router.NewGetRoute(portsPath, a.portsOfTask(check)),
+		router.NewGetRoute(flowsPath, ownFlows(flows, others, log.record)),
+		router.NewGetRoute(remote.CountersPath, ownCounters(counters)), // not logged: top asks every second
+
+		router.NewGetRoute(volumeListPath, backup.list),
+		router.NewGetRoute(volumeFilesPath, backup.files),
+		router.NewGetRoute(nodeVolumesPath, volumes.list),
+		router.NewDeleteRoute(nodeVolumesPath, volumes.remove),
+		router.NewPostRoute(volumeStepPath, serveVolumeStep(s.streams, agent, log)),
+
+		router.NewPostRoute(faults.SurveyPath, borrower.Survey),
+		router.NewPutRoute(faults.Path+"/{id}", borrower.Put),
+		router.NewDeleteRoute(faults.Path+"/{id}", borrower.Remove),
 	}
-	if cfg.Stored != nil {
-		list = append(list,
-			router.NewGetRoute("/containers/{name:.*}/stats", logged("stats", a.stats)),
-			router.NewHeadRoute("/containers/{name:.*}/archive", logged("stat file", a.statArchive)),
-			router.NewGetRoute("/containers/{name:.*}/archive", logged("copy from", a.getArchive)),
-			router.NewPutRoute("/containers/{name:.*}/archive", logged("copy to", a.putArchive)),
-			router.NewPostRoute("/containers/{name:.*}/pause", logged("pause", a.pause)),
-			router.NewPostRoute("/containers/{name:.*}/unpause", logged("unpause", a.unpause)))
-	}
-	if cfg.Capture != nil {
-		list = append(list, router.NewPostRoute(capturePath, a.captureTask(streams, cfg.Capture)))
-	}
-	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
-	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
-	list = append(list, volumeRoutesForManagers(cfg, a.forManager)...)
-	list = append(list, volumeCopyRoutesForManagers(streams, cfg.VolumeAgent, a.forManager)...)
-	list = append(list, flowRoutesForManagers(cfg.Flows, cfg.Nodes, a.forManager.record)...)
-	list = append(list, faults.RoutesForManagers(cfg.Faults, cfg.Containers, a.forManager.record)...)
-	if cfg.Counters != nil { // not logged: top asks every second
-		list = append(list, router.NewGetRoute(remote.CountersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-			return httputils.WriteJSON(w, http.StatusOK, cfg.Counters.Counters())
-		}))
-	}
-	return list
 }
 
-// RunChannel serves the managers that ln has admitted, until ctx ends.
-func (s *Server) RunChannel(ctx context.Context, ln *channel.Listener) error {
-	return apicore.Server{Handler: s.forManagers, ConnContext: withManager, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
+// RunChannel serves the result of [Server.ChannelRoutes] to the managers that ln has admitted, until ctx ends.
+func (s *Server) RunChannel(ctx context.Context, ln *channel.Listener, routes []router.Route) error {
+	return s.serve(ctx, ln, limitBody(s.mux(routes)), withManager)
 }
 
 type managerKey struct{}
@@ -77,7 +78,7 @@ func withManager(ctx context.Context, c net.Conn) context.Context {
 // An audit logs what managers do on this node.
 type audit struct {
 	log   *slog.Logger
-	nodes NodeDialer
+	nodes remote.Dialer
 }
 
 func (a *audit) record(ctx context.Context, action, task string, more ...any) {

@@ -13,7 +13,7 @@ import (
 
 // taskSwarm has the service web with these tasks.
 type taskSwarm struct {
-	SwarmBackend
+	remote.Swarm
 	tasks []swarm.Task
 }
 

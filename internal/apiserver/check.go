@@ -8,7 +8,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
@@ -31,19 +30,6 @@ so the manager to which the guest is connected tries the connection in its place
 
 These routes exist only on the channel from managers (channel.go). There containerAPI finds only the swarm's tasks,
 never the containers of the node's own user, and each trace or list of ports is recorded in the node's log. */
-
-func checkerConfig(cfg Config) checkerParts {
-	hostname := func() string { return cfg.System.System().Hostname }
-	return checkerParts{Backend: cfg.Check, Containers: cfg.Containers, Networks: cfg.Networks, Hostname: hostname, Policy: cfg.Policy}
-}
-
-// checkRoutesForManagers are the routes that a manager calls on other nodes for a check.
-func checkRoutesForManagers(a *containerAPI, backend CheckBackend) []router.Route {
-	if backend == nil {
-		return nil
-	}
-	return []router.Route{router.NewGetRoute(tracePath, a.traceTask(backend)), router.NewGetRoute(portsPath, a.portsOfTask(backend))}
-}
 
 // traceTask returns the handler of [tracePath]. A connection that fails is a normal result, which the trace
 // describes. The handler returns an error only if the request is invalid or the source could not try.

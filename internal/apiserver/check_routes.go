@@ -14,7 +14,6 @@ import (
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/router"
 
@@ -24,7 +23,6 @@ import (
 	"github.com/ovnd/ovnd/internal/cluster/channel"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -48,7 +46,7 @@ const (
 type CheckBackend interface {
 	// Trace tries a connection from a running container. It fails if the container cannot try.
 	Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
-	// OpenPorts returns those of a running container.
+	// OpenPorts returns the open ports of a running container.
 	OpenPorts(id string) (diagnose.Ports, error)
 	// Instances returns the instances of sidecar services at all managers. It fails on other nodes.
 	Instances(ctx context.Context) ([]types.Instance, error)
@@ -56,7 +54,7 @@ type CheckBackend interface {
 	TraceInstance(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
 }
 
-// A GuestChecker is the [CheckBackend] of a guest.
+// A GuestChecker tries connections from a guest itself.
 type GuestChecker interface {
 	// Check tries a connection from the guest itself, and refuses other sources.
 	Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error)
@@ -64,57 +62,58 @@ type GuestChecker interface {
 	View() diagnose.View
 }
 
-// checkNetworks has the networks, and the directories of those that this node is on.
-type checkNetworks interface {
-	GetNetworks(ctx context.Context) ([]network.Network, error)
-	Snapshot(id string) (snap *directory.Snapshot, self string)
-}
-
-// checkerParts has what checks need of their node.
-type checkerParts struct {
-	Backend    CheckBackend
-	Containers interface{ Containers() []model.Container }
-	Networks   checkNetworks
-	Hostname   func() string
-	Policy     policy.Source // may be nil
-}
-
 // A checker serves "ovnd check".
 type checker struct {
 	*remote.Client
-	checkerParts
+	server  *Server
+	backend CheckBackend
+	rules   func() *policy.Policy
 }
 
-// checkRoutes returns the route for users, or none without a backend or containers.
-func checkRoutes(cfg checkerParts, rm *remote.Client) []router.Route {
-	if cfg.Backend == nil || cfg.Containers == nil {
-		return nil
-	}
-	c := &checker{rm, cfg}
+// CheckRoutes serves a member's /ovnd/check. rules returns the current rules of services.
+func (s *Server) CheckRoutes(backend CheckBackend, rules func() *policy.Policy, others *remote.Client) []router.Route {
+	c := &checker{others, s, backend, rules}
 	return []router.Route{apicore.CheckRoute(c.check)}
+}
+
+// GuestCheckRoutes serves a guest's /ovnd/check. The source is one of its containers, or else the guest itself.
+func (s *Server) GuestCheckRoutes(containers CheckBackend, guest GuestChecker) []router.Route {
+	c := &checker{s.NoOtherNodes(), s, containers, func() *policy.Policy { return policy.New(policy.State{}) }}
+	return []router.Route{apicore.CheckRoute(func(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
+		origins, _, _ := c.origins(ctx, req.From) // guest.Check refuses an unknown source
+		if len(origins) == 0 {
+			return guest.Check(ctx, req)
+		}
+		sources, view := c.traceAll(ctx, origins, req), guest.View()
+		view.OpenPorts = c.openPorts
+		return diagnose.Explain(ctx, view, req, sources), nil
+	})}
 }
 
 func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
 	origins, service, err := c.origins(ctx, req.From)
-	if cerrdefs.IsNotFound(err) && c.Policy != nil {
+	if cerrdefs.IsNotFound(err) {
 		origins, service, err = c.originsInStack(ctx, req.From, err)
 	}
-	guest, isGuest := c.Backend.(GuestChecker)
 	switch {
-	case isGuest && len(origins) == 0:
-		return guest.Check(ctx, req)
 	case err != nil:
 		return types.CheckResponse{}, err
 	case len(origins) == 0:
 		return diagnose.NoSource(c.view(ctx), service), nil
 	}
+	sources := c.traceAll(ctx, origins, req)
+	return diagnose.Explain(ctx, c.view(ctx), req, sources), nil
+}
+
+// traceAll tries the connection from all origins at the same time.
+func (c *checker) traceAll(ctx context.Context, origins []origin, req types.CheckRequest) []diagnose.Source {
 	sources := make([]diagnose.Source, len(origins))
 	var tracing sync.WaitGroup
 	for i, o := range origins {
 		tracing.Go(func() { sources[i] = c.trace(ctx, o, req) })
 	}
 	tracing.Wait()
-	return diagnose.Explain(ctx, c.view(ctx), req, sources), nil
+	return sources
 }
 
 // An origin is a container of this node, or a task of any node.
@@ -134,7 +133,7 @@ func (c *checker) origins(ctx context.Context, from string) (list []origin, serv
 	if from == "" {
 		return nil, "", apicore.Invalid(`name the service, task or container to check from, as in "ovnd check web db:5432": only a guest checks from itself`)
 	}
-	local := c.Containers.Containers()
+	local := c.server.containers.Containers()
 	if i := slices.IndexFunc(local, func(c model.Container) bool { return c.Name == from && c.Running() }); i >= 0 {
 		return []origin{localOrigin(local[i])}, "", nil
 	}
@@ -163,7 +162,7 @@ func (c *checker) origins(ctx context.Context, from string) (list []origin, serv
 // originsInStack is origins for the short name of a stack's service or task. It returns notFound if there is none.
 func (c *checker) originsInStack(ctx context.Context, from string, notFound error) (list []origin, service string, err error) {
 	short, _, _ := strings.Cut(from, ".")
-	switch names := c.Policy.Current().FullNames(short); len(names) {
+	switch names := c.rules().FullNames(short); len(names) {
 	case 0:
 		return nil, "", notFound
 	case 1:
@@ -198,7 +197,7 @@ func (c *checker) localContainer(local []model.Container, from string) (model.Co
 // composeContainer returns a container of a service of Compose, a running one if there is any, or the zero value. The
 // service of a stack goes first.
 func (c *checker) composeContainer(local []model.Container, from string) (model.Container, error) {
-	if c.Policy != nil && len(c.Policy.Current().FullNames(from)) > 0 {
+	if len(c.rules().FullNames(from)) > 0 {
 		return model.Container{}, nil
 	}
 	list, err := model.ComposeContainers(local, from)
@@ -232,7 +231,7 @@ func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
 
 // instanceOrigins returns one instance of a sidecar service at each manager.
 func (c *checker) instanceOrigins(ctx context.Context, serviceID string) (list []origin) {
-	instances, _ := c.Backend.Instances(ctx) // after an error the tasks remain
+	instances, _ := c.backend.Instances(ctx) // after an error the tasks remain
 	for _, in := range instances {
 		sameManager := func(o origin) bool { return o.nodeID == in.ManagerID }
 		if in.ServiceID == serviceID && !slices.ContainsFunc(list, sameManager) {
@@ -249,18 +248,18 @@ func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) d
 		return s
 	}
 	if c.Swarm != nil {
-		s.Node = c.Hostname()
+		s.Node = c.server.system.System().Hostname
 	}
 	if o.instanceID != "" {
-		s.Trace, s.Err = c.Backend.TraceInstance(ctx, o.instanceID, req)
+		s.Trace, s.Err = c.backend.TraceInstance(ctx, o.instanceID, req)
 		return s
 	}
-	one, err := remote.FindContainer(c.Containers.Containers(), cmp.Or(o.containerID, o.name))
+	one, err := remote.FindContainer(c.server.containers.Containers(), cmp.Or(o.containerID, o.name))
 	if err != nil || !one.Running() {
 		s.Err = errors.New("it is not running")
 		return s
 	}
-	s.Trace, s.Err = c.Backend.Trace(ctx, one.ID, req)
+	s.Trace, s.Err = c.backend.Trace(ctx, one.ID, req)
 	return s
 }
 

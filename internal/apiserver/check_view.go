@@ -21,17 +21,9 @@ import (
 // portsTimeout limits the wait for the open ports of a task on another node.
 const portsTimeout = 5 * time.Second
 
-// view returns what this node knows for a check.
+// view returns what a member knows for a check.
 func (c *checker) view(ctx context.Context) diagnose.View {
-	if guest, ok := c.Backend.(GuestChecker); ok {
-		v := guest.View()
-		v.OpenPorts = c.openPorts
-		return v
-	}
-	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts, Stopped: c.stopped}
-	if c.Policy != nil {
-		v.Policy = c.Policy.Current()
-	}
+	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts, Stopped: c.stopped, Policy: c.rules()}
 	if c.IsManager() {
 		v.WhyNotReady, v.NodeDown = c.whyNotReady, c.nodeDown
 	} else {
@@ -40,13 +32,13 @@ func (c *checker) view(ctx context.Context) diagnose.View {
 	return v
 }
 
-// names returns those of the swarm's services and tasks, if the node is a manager, and those on its own networks.
+// names returns the names on the node's own networks. A manager adds the names of all services and tasks.
 func (c *checker) names(ctx context.Context) (names []diagnose.Name) {
-	networks, _ := c.Networks.GetNetworks(ctx) // the check goes on with fewer names
-	networkNames := make(map[string]string)    // by ID
+	networks, _ := c.server.networks.GetNetworks(ctx) // the check goes on with fewer names
+	networkNames := make(map[string]string)           // by ID
 	var snaps []*directory.Snapshot
 	for _, n := range networks {
-		if snap, _ := c.Networks.Snapshot(n.ID); snap != nil {
+		if snap, _ := c.server.networks.Snapshot(n.ID); snap != nil {
 			snaps = append(snaps, snap)
 		}
 		if !n.Ingress {
@@ -64,7 +56,7 @@ func (c *checker) names(ctx context.Context) (names []diagnose.Name) {
 // stopped implements [diagnose.View.Stopped] for the containers of this node.
 func (c *checker) stopped(name string, networks []string) string {
 	isName := func(s string) bool { return strings.EqualFold(s, name) }
-	for _, one := range c.Containers.Containers() {
+	for _, one := range c.server.containers.Containers() {
 		if one.Stored == nil || one.Running() {
 			continue
 		}
@@ -187,15 +179,15 @@ func (c *checker) nodeDown(task string) bool {
 	return found && node.Status.State == swarm.NodeStateDown
 }
 
-// openPorts returns those of the endpoint of an attempt, on whichever node it is.
+// openPorts returns the open ports of an attempt's destination, on whichever node it is.
 func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.Attempt) (diagnose.Ports, error) {
-	for _, one := range c.Containers.Containers() {
+	for _, one := range c.server.containers.Containers() {
 		has := func(n model.ContainerNetwork) bool {
 			sameAddr := n.Addr.Addr() == a.Addr || n.Addr6.Addr() == a.Addr
 			return n.NetworkID == networkID && sameAddr
 		}
 		if one.Running() && slices.ContainsFunc(one.Networks, has) {
-			return c.Backend.OpenPorts(one.ID)
+			return c.backend.OpenPorts(one.ID)
 		}
 	}
 	if !c.IsManager() {

@@ -69,7 +69,7 @@ func TestDockerCLI(t *testing.T) {
 		{"network rm ngx_net", "ngx_net\n", "", 0},
 		{"network rm nosuch", "", "nosuch", 1},
 		{"network rm plain_net", "", "is in use by service", 1},
-		{"network connect plain_net x", "", "ovnd cannot connect or disconnect a task or a running process", 1},
+		{"network connect plain_net x", "", "No such container: x", 1},
 		{"network prune -f", "Deleted Networks:\nspare\n\n", "", 0},
 		{"node ls --format {{.ID}}|{{.Self}}|{{.Hostname}}|{{.ManagerStatus}}", workerID + "|false|hsp1|\n" + managerID + "|true|localhost|Leader\n", "", 0},
 		{"node inspect -f {{.ID}} self", managerID + "\n", "", 0},
@@ -86,7 +86,7 @@ func TestDockerCLI(t *testing.T) {
 		{"swarm leave", "", "participating as a manager", 1},
 		{"swarm leave --force", "Node left the swarm.\n", "", 0},
 		{"info -f {{.Swarm.NodeID}}|{{.Swarm.Managers}}|{{.Name}}", managerID + "|1|localhost\n", "", 0},
-		{"info", "Swarm: active", "no CPU or memory limits", 0},
+		{"info", "Swarm: active", "have no effect", 0},
 		{"version -f {{.Server.Platform.Name}}|{{.Server.Version}}|{{.Server.APIVersion}}|{{.Server.MinAPIVersion}}", "ovnd|0.1.0|1.56|1.24\n", "", 0},
 		{"version", "Server: ovnd\n Engine:\n  Version:          0.1.0\n  API version:      1.56 (minimum version 1.24)", "", 0},
 		{"ps -aq", "", "", 0},
@@ -94,7 +94,6 @@ func TestDockerCLI(t *testing.T) {
 		{"images -q", "", "", 0},
 		{"volume ls -q", "", "", 0},
 		{"plugin ls -q", "", "", 0},
-		{"run nginx", "", "ovnd does not have this call for containers", 125},
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {

@@ -25,17 +25,24 @@ import (
 // maxGrace bounds the grace period of a stop, so that it fits a time.Duration.
 const maxGrace = 365 * 24 * time.Hour
 
-// containerAPI serves /containers, except for the calls that refuseContainer answers.
+// containerAPI serves /containers and /exec.
 type containerAPI struct {
 	backend ContainerBackend
-	swarm   SwarmBackend
+	stored  StoredContainers
+	images  ImageBackend
 	events  *model.EventLog
 	execs   *execs
-	stored  StoredContainers // nil: none can be created
-	images  ImageBackend     // optional
-	remote  *forwarder
-	// forManager is set where the client is a manager on another node.
+
+	// These are for the node's socket.
+	swarm  remote.Swarm // nil on a guest
+	remote *forwarder
+	// forManager is for the managers' channel.
 	forManager *audit
+}
+
+// containerAPI returns the handlers for a client that may see the containers of visible.
+func (s *Server) containerAPI(visible ContainerBackend) *containerAPI {
+	return &containerAPI{backend: visible, stored: s.containers, images: s.images, events: s.events, execs: s.execs}
 }
 
 // withoutTestCommand hides the command of `ovnd test`. To a script it is the machine and no container, so that
@@ -44,17 +51,6 @@ type withoutTestCommand struct{ ContainerBackend }
 
 func (b withoutTestCommand) Containers() []model.Container {
 	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c model.Container) bool { return c.IsTestCommand })
-}
-
-func containerRoutes(cfg Config, e *execs, rm *forwarder) []router.Route {
-	if cfg.Containers == nil {
-		return nil
-	}
-	a := &containerAPI{backend: cfg.Containers, swarm: cfg.Swarm, events: cfg.Events, execs: e, stored: cfg.Stored, images: cfg.Images, remote: rm}
-	if a.stored == nil {
-		return a.routes()
-	}
-	return append(a.storedRoutes(), a.routes()...)
 }
 
 func (a *containerAPI) routes() []router.Route {
@@ -143,7 +139,7 @@ func (a *containerAPI) list(_ context.Context, w http.ResponseWriter, r *http.Re
 // imageName returns the name of the container's image, or the image's ID if the name has
 // moved to another image. ids has the results of earlier calls.
 func (a *containerAPI) imageName(c model.Container, ids map[string]string) string {
-	if a.images == nil || c.ImageID == "" {
+	if c.ImageID == "" {
 		return c.Image
 	}
 	id, ok := ids[c.Image]

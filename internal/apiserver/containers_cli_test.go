@@ -135,7 +135,7 @@ func TestContainersCLI(t *testing.T) {
 		{"stop " + webName, webName + "\n", "", 0},
 		{"wait 821f", "143\n", "", 0},
 		{"info -f {{.Containers}}|{{.ContainersRunning}}|{{.ContainersStopped}}", "3|0|3\n", "", 0},
-		{"commit lone", "", "ovnd does not have images", 1},
+		{"network connect plain_net lone", "", "ovnd cannot connect or disconnect a task or a running process", 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {

@@ -52,7 +52,7 @@ func (a *containerAPI) create(ctx context.Context, w http.ResponseWriter, r *htt
 // another platform. Clients then pull the image for the platform that they want.
 func (a *containerAPI) checkPlatform(name, platform string) error {
 	wanted, err := wantedPlatform(platform)
-	if err != nil || platform == "" || a.images == nil {
+	if err != nil || platform == "" {
 		return err
 	}
 	img, err := a.images.Get(name)

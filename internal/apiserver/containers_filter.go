@@ -152,7 +152,7 @@ func (q listQuery) matcher() func(model.Container) bool {
 
 // derivedImages returns the IDs of the images that terms name, and of those built on them.
 func derivedImages(images ImageBackend, terms []string) (map[string]bool, error) {
-	if images == nil || len(terms) == 0 {
+	if len(terms) == 0 {
 		return nil, nil
 	}
 	all, err := images.List()

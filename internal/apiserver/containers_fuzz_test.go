@@ -139,16 +139,3 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
-
-// TestRefuseWithoutContainers: a node without a ContainerBackend answers as if there
-// were no containers.
-func TestRefuseWithoutContainers(t *testing.T) {
-	c := serve(t, newFakeNode()).httpClient(t)
-	for path, want := range map[string]int{
-		"/containers/json": http.StatusOK, "/containers/x/json": http.StatusNotFound, "/containers/x/logs": http.StatusNotImplemented, "/exec/x/json": http.StatusNotImplemented,
-	} {
-		if code, _, body := request(t, c, "GET", path, "", ""); code != want {
-			t.Errorf("%s: %d %s", path, code, body)
-		}
-	}
-}

@@ -8,8 +8,6 @@ import (
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 )
 
-type routes = apicore.Routes
-
 func invalid(format string, args ...any) error { return apicore.Invalid(format, args...) }
 
 func isTrue(s string) bool { return apicore.IsTrue(s) }
@@ -18,8 +16,8 @@ func writeError(w http.ResponseWriter, status int, message string) {
 	apicore.WriteError(w, status, message)
 }
 
-// upgradeConn is an [apicore.Upgrader] that answers as Docker does.
-func upgradeConn(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
+// Upgrade is an [apicore.Upgrader] that answers as Docker does.
+func Upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
 	h, err := hijack(ctx, w, r, false)
 	if err != nil {
 		return nil, err

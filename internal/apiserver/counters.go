@@ -21,26 +21,24 @@ type CounterBackend interface {
 	Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error)
 }
 
-// counterRoutes serves the counters, and metrics, which may be nil.
-func counterRoutes(b CounterBackend, metrics http.Handler, rm *forwarder) []router.Route {
-	if b == nil {
-		return nil
-	}
-	list := []router.Route{
+// CounterRoutes serves /ovnd/counters, /ovnd/ping and /metrics.
+func CounterRoutes(b CounterBackend, metrics http.Handler, others *remote.Client) []router.Route {
+	return []router.Route{
 		router.NewGetRoute(remote.CountersPath, func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			c := b.Counters()
 			if isTrue(r.URL.Query().Get("all")) {
-				c.Others = rm.OtherCounters(ctx)
+				c.Others = others.OtherCounters(ctx)
 			}
 			return httputils.WriteJSON(w, http.StatusOK, c)
 		}),
 		apicore.PingRoute(b.Ping),
+		apicore.MetricsRoute(metrics),
 	}
-	if metrics != nil {
-		list = append(list, router.NewGetRoute("/metrics", func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-			metrics.ServeHTTP(w, r)
-			return nil
-		}))
+}
+
+// ownCounters answers a manager with the counters of this node alone.
+func ownCounters(b CounterBackend) httputils.APIFunc {
+	return func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		return httputils.WriteJSON(w, http.StatusOK, b.Counters())
 	}
-	return list
 }

@@ -93,15 +93,15 @@ func withoutTag(name string) string {
 	return reference.FamiliarName(named)
 }
 
-// events sends events until the client disconnects, the requested end time is reached,
+// followEvents sends events until the client disconnects, the requested end time is reached,
 // or the node stops.
-func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+func (a *systemAPI) followEvents(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	now := time.Now()
 	q, err := parseEventQuery(r, now)
 	if err != nil {
 		return err
 	}
-	past, live, cancel, err := model.Subscribe(a.cfg.Events)
+	past, live, cancel, err := model.Subscribe(a.events)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 		select {
 		case m, ok := <-live:
 			if !ok {
-				a.cfg.Log.Warn("events: disconnected a client that reads too slowly", "unread", model.EventsBehind)
+				a.log.Warn("events: disconnected a client that reads too slowly", "unread", model.EventsBehind)
 				return nil
 			}
 			if m = shown(m); !q.match(m) {
@@ -151,7 +151,7 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 			}
 		case <-until:
 			return nil
-		case <-a.stop:
+		case <-a.streams.Done():
 			return nil
 		case <-ctx.Done():
 			return nil

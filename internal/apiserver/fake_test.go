@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -17,17 +18,24 @@ import (
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
+	"github.com/moby/moby/v2/daemon/server/router"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver/remote"
+	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/sandbox"
@@ -75,8 +83,8 @@ type fakeNode struct {
 	gone      chan struct{} // closed when a blocking Attach has noticed the disconnect
 	down      chan struct{}
 
-	containers ContainerBackend     // nil: none
-	proxies    apicore.ProxyBackend // nil: none
+	containers ContainerBackend
+	proxies    apicore.ProxyBackend
 }
 
 func newFakeNode() *fakeNode {
@@ -102,6 +110,7 @@ func newFakeNode() *fakeNode {
 			fakeSwarmNode(workerID, "hsp1", swarm.NodeRoleWorker),
 			fakeSwarmNode(managerID, "localhost", swarm.NodeRoleManager),
 		},
+		containers: newFakeContainers(), images: noImages{}, proxies: &fakeProxies{},
 		attached: make(chan types.AttachRequest, 1),
 		entered:  make(chan struct{}),
 		gone:     make(chan struct{}),
@@ -194,7 +203,7 @@ func (f *fakeNode) MatchNetworks(ctx context.Context, term string) ([]network.Ne
 func (f *fakeNode) GetNetwork(ctx context.Context, id string) (network.Inspect, error) {
 	nets, _ := f.GetNetworks(ctx)
 	nets = slices.DeleteFunc(nets, func(n network.Network) bool { return n.Scope != "swarm" })
-	n, err := findNetwork(nets, id)
+	n, err := FindNetwork(nets, id)
 	return network.Inspect{Network: n}, err
 }
 
@@ -224,6 +233,10 @@ func (f *fakeNode) RemoveNetwork(_ context.Context, id string) error {
 }
 
 func (f *fakeNode) Sealing(id string) *types.NetworkSealing { return f.sealing[id] }
+
+func (*fakeNode) Packets(string, netip.Addr) string { return "" }
+
+func (*fakeNode) DeviceHosts(*directory.Snapshot) []directory.DeviceHost { return nil }
 
 func (f *fakeNode) Snapshot(id string) (*directory.Snapshot, string) {
 	return f.snapshots[id], selfName
@@ -328,7 +341,6 @@ func (f *fakeNode) GetTask(id string) (swarm.Task, error) {
 func (f *fakeNode) System() System {
 	return System{
 		ID: "QFKI:G6A2", Hostname: "localhost", StateDir: "/var/lib/ovnd", Version: "0.1.0", Commit: "abcdef1",
-		Running: 3, Warnings: []string{"WARNING: no CPU or memory limits"},
 	}
 }
 
@@ -365,18 +377,71 @@ func (f *fakeNode) ovndStatus() types.Status {
 
 func (f *fakeNode) Down() { close(f.down) }
 
-// ovndFake is a fakeNode with the methods of OvndBackend. SwarmBackend has a
+// ovndFake is a fakeNode with the methods of OvndBackend. SwarmState has a
 // method of the same name.
 type ovndFake struct{ *fakeNode }
 
 func (ovndFake) DrainDelay() time.Duration                        { return 0 }
-func (ovndFake) Keys() types.Keys                                 { return types.Keys{} }
-func (ovndFake) ReplaceKeys(context.Context) error                { return errors.ErrUnsupported }
 func (ovndFake) SetIPv6(context.Context, bool) types.IPv6Response { return types.IPv6Response{} }
 
 func (ovndFake) OpenUnlisted(string) (apicore.ProxySession, error) { return nil, errors.ErrUnsupported }
 
 func (o ovndFake) Status(context.Context) (types.Status, error) { return o.ovndStatus(), nil }
+
+type noImages struct{ ImageBackend }
+
+func (noImages) List() ([]*image.Image, error) { return nil, nil }
+func (noImages) Leftovers() (int64, error)     { return 0, nil }
+func (noImages) Get(name string) (*image.Image, error) {
+	return nil, fmt.Errorf("%w: %s", image.ErrNotFound, name)
+}
+
+func (noImages) Prune(func(*image.Image) bool) ([]image.Removed, int64, error) { return nil, 0, nil }
+
+func (noImages) Digest(context.Context, string, string) (string, []ocispec.Platform, error) {
+	return "", nil, image.ErrNotFound
+}
+
+type noVolumes struct{ VolumeBackend }
+
+func (noVolumes) ListVolumes() ([]volume.Volume, error)         { return nil, nil }
+func (noVolumes) VolumeUsers() map[string][]string              { return nil }
+func (noVolumes) GetVolume(name string) (*volume.Volume, error) { return nil, noSuchVolume(name) }
+
+type noBuilds struct{}
+
+func (noBuilds) Routes(context.Context) []router.Route    { return nil }
+func (noBuilds) CacheUsage() ([]build.CacheRecord, error) { return []build.CacheRecord{}, nil }
+
+// withoutStored is a ContainerStore whose methods for stored containers panic.
+type withoutStored struct {
+	ContainerBackend
+	StoredContainers
+}
+
+// An ownListener has only clients of the node's user.
+type ownListener struct{ net.Listener }
+
+func (ownListener) Admits(net.Conn, *unix.Ucred) bool { return false }
+func (ownListener) ReadsOnly(net.Conn) func() bool    { return func() bool { return false } }
+
+func (f *fakeNode) server(events *model.EventLog) *Server {
+	return New(f, f, withoutStored{ContainerBackend: f.containers}, f.images, noVolumes{}, events, slog.Default())
+}
+
+// routes returns the routes for which f has backends.
+func (f *fakeNode) routes(s *Server) []router.Route {
+	others := s.OtherNodes(f, sameNode{})
+	return slices.Concat(
+		s.DockerRoutes(f, noBuilds{}, others), SwarmRoutes(f), s.VolumeRoutes(nil, others), s.OvndRoutes(ovndFake{f}),
+		apicore.ProxyRoutes(s.Streams(), f.proxies, Upgrade),
+	)
+}
+
+// sameNode is the node that runs all tasks of fakeNode, so it forwards no request.
+type sameNode struct{ remote.Dialer }
+
+func (sameNode) NodeID() string { return workerID }
 
 // patience is the timeout for events that take no time on an idle machine.
 const patience = time.Minute
@@ -398,14 +463,10 @@ func serve(t *testing.T, f *fakeNode) *testServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	srv, err := New(Config{Networks: f, Swarm: f, Containers: f.containers, System: f, Ovnd: ovndFake{f}, Proxies: f.proxies, Images: f.images, Events: s.events})
-	if err != nil {
-		t.Fatal(err)
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
-	s.Server = srv
-	go func() { s.done <- srv.Run(ctx, ln) }()
+	s.Server = f.server(s.events)
+	go func() { s.done <- s.Run(ctx, ownListener{ln}, f.routes(s.Server), http.NotFoundHandler()) }()
 	t.Cleanup(func() { s.stop(t) })
 	return s
 }

@@ -46,17 +46,13 @@ type FlowBackend interface {
 // flowAPI serves the flow log.
 type flowAPI struct {
 	backend FlowBackend
-	nodes   remote.Dialer
 	rm      *remote.Client
-	policy  policy.Source // may be nil
+	rules   func() *policy.Policy
 }
 
-// flowRoutes returns the routes for users, or none without a backend. rules may be nil.
-func flowRoutes(backend FlowBackend, rules policy.Source, rm *remote.Client) []router.Route {
-	if backend == nil || rm.Nodes == nil {
-		return nil
-	}
-	a := &flowAPI{backend, rm.Nodes, rm, rules}
+// FlowRoutes serves the flow log. rules returns the current rules of services.
+func FlowRoutes(backend FlowBackend, rules func() *policy.Policy, others *remote.Client) []router.Route {
+	a := &flowAPI{backend, others, rules}
 	return []router.Route{
 		router.NewGetRoute(flowsPath, serveFlows(a.audited)),
 		router.NewPostRoute(flowsPath+"/save", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
@@ -68,18 +64,15 @@ func flowRoutes(backend FlowBackend, rules policy.Source, rm *remote.Client) []r
 	}
 }
 
-// flowRoutesForManagers serves this node's rows to a manager.
-func flowRoutesForManagers(backend FlowBackend, nodes remote.Dialer, audit remote.AuditFunc) []router.Route {
-	if backend == nil {
-		return nil
-	}
-	a := &flowAPI{backend: backend, nodes: nodes}
-	return []router.Route{router.NewGetRoute(flowsPath, serveFlows(func(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
+// ownFlows answers a manager with the rows of this node alone.
+func ownFlows(backend FlowBackend, others *remote.Client, audit remote.AuditFunc) httputils.APIFunc {
+	a := &flowAPI{backend: backend, rm: others}
+	return serveFlows(func(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
 		if q.Cursor == "" || q.Cursor == types.FlowsFromNow { // followers ask every second
 			audit(ctx, "flows", "")
 		}
 		return a.own(ctx, q)
-	}))}
+	})
 }
 
 func serveFlows(answer func(context.Context, types.FlowQuery) (types.FlowReport, error)) httputils.APIFunc {
@@ -130,18 +123,15 @@ func positionIn(cursor, nodeID string) int64 {
 
 // own returns the rows of this node.
 func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	r, next, err := a.backend.Flows(ctx, q, positionIn(q.Cursor, a.nodes.NodeID()))
-	r.Cursor = cursorEntry(a.nodes.NodeID(), next)
+	r, next, err := a.backend.Flows(ctx, q, positionIn(q.Cursor, a.rm.Nodes.NodeID()))
+	r.Cursor = cursorEntry(a.rm.Nodes.NodeID(), next)
 	return r, err
 }
 
 // audited is like query, but marks the flows that the rules of audited services would deny. It also judges old flows,
 // and the flows of nodes that do not support audits.
 func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	rules, onlyDenied := policy.New(policy.State{}), q.Denied
-	if a.policy != nil {
-		rules = a.policy.Current()
-	}
+	rules, onlyDenied := a.rules(), q.Denied
 	q.Denied = onlyDenied && !rules.HasAudits()
 	r, err := a.query(ctx, q, rules)
 	for i := range r.Flows {
@@ -180,7 +170,7 @@ func (a *flowAPI) query(ctx context.Context, q types.FlowQuery, rules *policy.Po
 	if err != nil && len(nodes) == 0 {
 		return own, err
 	}
-	self := remote.Answer[types.FlowReport]{ID: a.nodes.NodeID(), Value: &own, Err: err}
+	self := remote.Answer[types.FlowReport]{ID: a.rm.Nodes.NodeID(), Value: &own, Err: err}
 	for _, answer := range append(<-others, self) {
 		sum.addNode(answer, q.Cursor)
 	}

@@ -30,10 +30,8 @@ type GuestSource interface {
 	GuestBackend() (GuestBackend, error)
 }
 
-func guestRoutes(source GuestSource) []router.Route {
-	if source == nil {
-		return nil
-	}
+// InvitationRoutes serves the calls about invitations, guests, replacements and instances.
+func InvitationRoutes(source GuestSource) []router.Route {
 	a := guestAPI(source.GuestBackend)
 	return []router.Route{
 		router.NewPostRoute("/ovnd/invitations", a.invite),

@@ -16,10 +16,8 @@ type LeaderBackend interface {
 	HandOver(ctx context.Context) (leader string, err error)
 }
 
-func handOverRoutes(backend LeaderBackend) []router.Route {
-	if backend == nil {
-		return nil
-	}
+// HandOverRoutes serves /ovnd/handover.
+func HandOverRoutes(backend LeaderBackend) []router.Route {
 	return []router.Route{router.NewPostRoute("/ovnd/handover", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		leader, err := backend.HandOver(ctx)
 		if err != nil {

@@ -66,13 +66,8 @@ type ImportImage struct {
 	Architecture, Variant string
 }
 
-// imageRoutes serves Docker's calls about images. Without a store, missingRoutes
-// answers them.
-func imageRoutes(cfg Config) []router.Route {
-	if cfg.Images == nil {
-		return nil
-	}
-	s := imageServer{cfg.Images, cfg.Containers, cfg.Events}
+// routes returns Docker's calls about images.
+func (s imageServer) routes() []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/images/json", s.list),
 		router.NewGetRoute("/images/search", s.search),
@@ -93,7 +88,7 @@ func imageRoutes(cfg Config) []router.Route {
 
 type imageServer struct {
 	images     ImageBackend
-	containers ContainerBackend // nil if the node has none
+	containers ContainerBackend
 	events     *model.EventLog
 }
 

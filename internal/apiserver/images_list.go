@@ -120,9 +120,6 @@ func manifestSummary(img *image.Image, users []string) imagetypes.ManifestSummar
 // imageUsers returns the IDs of the containers of each image, by the image's ID.
 func imageUsers(containers ContainerBackend) map[string][]string {
 	users := make(map[string][]string)
-	if containers == nil {
-		return users
-	}
 	for _, c := range containers.Containers() {
 		users[c.ImageID] = append(users[c.ImageID], c.ID)
 	}

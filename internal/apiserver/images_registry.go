@@ -243,8 +243,8 @@ func (s imageServer) namesOf(repository string) (names []string, err error) {
 // the image's name unchanged, and the node resolves the name.
 func (s imageServer) digest(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	d, platforms, err := s.images.Digest(ctx, vars["name"], r.Header.Get(registry.AuthHeader))
-	if err != nil {
-		return noDigest(ctx, w, r, vars)
+	if err != nil { // an error would make the docker CLI print a warning about registries
+		return httputils.WriteJSON(w, http.StatusOK, registry.DistributionInspect{})
 	}
 	out := registry.DistributionInspect{Platforms: platforms}
 	if d != "" {

@@ -75,10 +75,8 @@ func inspectNetwork(n network.Network, snap *directory.Snapshot, self string, ve
 
 // addPackets says for each peer whether a network's packets to it are sealed.
 func addPackets(backend NetworkBackend, networkID string, peers []types.Peer) {
-	if b, ok := backend.(PacketsBackend); ok {
-		for i := range peers {
-			peers[i].Packets = b.Packets(networkID, peers[i].IP)
-		}
+	for i := range peers {
+		peers[i].Packets = backend.Packets(networkID, peers[i].IP)
 	}
 }
 

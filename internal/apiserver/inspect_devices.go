@@ -6,11 +6,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// A deviceBackend is a [NetworkBackend] that knows the hosts behind external VXLAN devices.
-type deviceBackend interface {
-	DeviceHosts(*directory.Snapshot) []directory.DeviceHost
-}
-
 // A device is an external VXLAN device, as `network inspect --verbose` shows it.
 type device struct {
 	Name  string
@@ -26,12 +21,11 @@ type deviceHost struct {
 
 // devices returns the external VXLAN devices of a network, with the hosts that this node knows behind each.
 func devices(backend NetworkBackend, snap *directory.Snapshot) (list []device) {
-	b, ok := backend.(deviceBackend)
-	if !ok || snap == nil {
+	if snap == nil {
 		return nil
 	}
 	hosts := make(map[string][]deviceHost)
-	for _, h := range b.DeviceHosts(snap) {
+	for _, h := range backend.DeviceHosts(snap) {
 		hosts[h.Device] = append(hosts[h.Device], deviceHost{h.Addr, h.MAC.String()})
 	}
 	for _, v := range snap.StaticVTEPs {

@@ -6,10 +6,18 @@ import (
 
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/types"
 )
 
-// keysRoutes serves /ovnd/keys.
-func keysRoutes(b OvndBackend) []router.Route {
+// A KeyBackend describes and replaces the swarm's shared keys.
+type KeyBackend interface {
+	Keys() types.Keys
+	ReplaceKeys(ctx context.Context) error
+}
+
+// KeyRoutes serves /ovnd/keys.
+func KeyRoutes(b KeyBackend) []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/ovnd/keys", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			return httputils.WriteJSON(w, http.StatusOK, b.Keys())

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/router"
+	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/text/delayflush"
@@ -65,9 +66,10 @@ func (a *containerAPI) logs(ctx context.Context, w http.ResponseWriter, r *http.
 	return nil
 }
 
-// delayLogFlushes returns moby's routes of the swarm. Those for logs would flush after each line.
-func delayLogFlushes(swarm router.Router) (list routes) {
-	for _, route := range swarm.Routes() {
+// SwarmRoutes serves /swarm, /nodes, /services, /tasks, /secrets and /configs with moby's router. It delays the flushes
+// of logs, which moby would flush after each line.
+func SwarmRoutes(backend swarmrouter.Backend) (list []router.Route) {
+	for _, route := range swarmrouter.NewRouter(backend).Routes() {
 		if serve := route.Handler(); strings.HasSuffix(route.Path(), "/logs") {
 			route = router.NewGetRoute(route.Path(), func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 				out := delayflush.New(w, http.NewResponseController(w).Flush)

@@ -30,16 +30,12 @@ var errConnect = cerrdefs.ErrNotImplemented.WithMessage("ovnd cannot connect or 
 // networkAPI serves /networks.
 type networkAPI struct {
 	backend    NetworkBackend
-	containers *containerAPI // optional
+	containers *containerAPI
 	events     *model.EventLog
 	log        *slog.Logger
 }
 
-func networkRoutes(cfg Config) []router.Route {
-	a := &networkAPI{backend: cfg.Networks, events: cfg.Events, log: cfg.Log}
-	if cfg.Stored != nil {
-		a.containers = &containerAPI{backend: cfg.Containers, swarm: cfg.Swarm, stored: cfg.Stored}
-	}
+func (a *networkAPI) routes() []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/networks", a.list),
 		router.NewGetRoute("/networks/", a.list),
@@ -126,9 +122,9 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 		}
 	}
 	find, scope := a.find, query.Get("scope")
-	if b, ok := a.backend.(SwarmNetworkBackend); ok && scope == "swarm" {
+	if scope == "swarm" {
 		find = func(ctx context.Context, id string) (network.Network, error) {
-			n, err := b.GetNetwork(ctx, id)
+			n, err := a.backend.GetNetwork(ctx, id)
 			return n.Network, err
 		}
 	}
@@ -152,24 +148,16 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }
 
-// find returns the network with this ID, else this name, else this unique ID prefix.
 func (a *networkAPI) find(ctx context.Context, term string) (network.Network, error) {
-	nets, err := a.candidates(ctx, term)
+	nets, err := a.backend.MatchNetworks(ctx, term)
 	if err != nil {
 		return network.Network{}, err
 	}
-	return findNetwork(nets, term)
+	return FindNetwork(nets, term)
 }
 
-// candidates returns the networks that term may mean, and perhaps others.
-func (a *networkAPI) candidates(ctx context.Context, term string) ([]network.Network, error) {
-	if b, ok := a.backend.(SwarmNetworkBackend); ok {
-		return b.MatchNetworks(ctx, term)
-	}
-	return a.backend.GetNetworks(ctx)
-}
-
-func findNetwork(nets []network.Network, term string) (network.Network, error) {
+// FindNetwork returns the network whose ID, else name, else unique ID prefix is term. Its errors are those of Docker.
+func FindNetwork(nets []network.Network, term string) (network.Network, error) {
 	n, found, err := directory.FindNetwork(nets, term, func(n network.Network) (id, name string) { return n.ID, n.Name })
 	switch {
 	case err != nil:
@@ -192,7 +180,7 @@ func (a *networkAPI) create(ctx context.Context, w http.ResponseWriter, r *http.
 	// A node that cannot list networks, such as a worker, gets its error from
 	// CreateNetwork. CreateNetwork also detects two requests for the same name at the
 	// same time.
-	if nets, err := a.candidates(ctx, req.Name); err == nil &&
+	if nets, err := a.backend.MatchNetworks(ctx, req.Name); err == nil &&
 		slices.ContainsFunc(nets, func(n network.Network) bool { return n.Name == req.Name }) {
 		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("network with name %s already exists", req.Name))
 	}
@@ -379,9 +367,6 @@ func (a *networkAPI) staleEndpoint(name, containerTerm string, notFound error) (
 // endpoint returns the network and the container that a request to connect or
 // disconnect names.
 func (a *networkAPI) endpoint(ctx context.Context, networkTerm, containerTerm string) (n network.Network, c model.Container, err error) {
-	if a.containers == nil {
-		return n, c, errConnect
-	}
 	if n, err = a.find(ctx, networkTerm); err != nil {
 		return n, c, err
 	}

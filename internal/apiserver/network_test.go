@@ -270,7 +270,7 @@ func TestSwarmThroughClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if i := info.Info; i.Swarm.NodeID != managerID || i.Name != "localhost" || i.ContainersRunning != 3 || i.NCPU == 0 || i.MemTotal == 0 || i.KernelVersion == "" {
+	if i := info.Info; i.Swarm.NodeID != managerID || i.Name != "localhost" || i.ContainersRunning != 0 || i.NCPU == 0 || i.MemTotal == 0 || i.KernelVersion == "" {
 		t.Errorf("info: %+v", i)
 	}
 	v, err := c.ServerVersion(t.Context(), client.ServerVersionOptions{})

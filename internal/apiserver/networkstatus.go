@@ -20,13 +20,9 @@ func (a *networkAPI) status(ctx context.Context, n network.Network, snap *direct
 	if n.Scope == "local" {
 		return localStatus(n.IPAM, snap)
 	}
-	b, ok := a.backend.(SwarmNetworkBackend)
-	if !ok {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	status, _ := b.NetworkStatus(ctx, n.ID) // a worker, or a manager without a leader, still shows the rest
+	status, _ := a.backend.NetworkStatus(ctx, n.ID) // a worker, or a manager without a leader, still shows the rest
 	return status
 }
 

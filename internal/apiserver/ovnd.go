@@ -40,14 +40,18 @@ type ovndAPI struct {
 	networks *networkAPI
 }
 
-func ovndRoutes(cfg Config) []router.Route {
-	a := &ovndAPI{backend: cfg.Ovnd, networks: &networkAPI{backend: cfg.Networks, log: cfg.Log}}
+// OvndRoutes serves the calls about the node's life cycle and its sandboxes.
+func (s *Server) OvndRoutes(backend OvndBackend) []router.Route {
+	a := &ovndAPI{backend: backend, networks: &networkAPI{backend: s.networks}}
+	anyRequest := func(types.UnlistedRequest) error { return nil }
 	return []router.Route{
 		router.NewPostRoute("/ovnd/attach", a.attach),
 		router.NewPostRoute("/ovnd/release", a.release),
-		apicore.StatusRoute(cfg.Ovnd.Status),
-		apicore.DownRoute(cfg.Ovnd.Down, cfg.Ovnd.DrainDelay),
+		apicore.StatusRoute(backend.Status),
+		apicore.DownRoute(backend.Down, backend.DrainDelay),
 		router.NewGetRoute("/ovnd/networks/{id:.+}/verbose", a.verbose),
+		router.NewPostRoute("/ovnd/unlisted", apicore.Session(s.streams, anyRequest, a.openUnlisted)),
+		router.NewPostRoute("/ovnd/ipv6", a.setIPv6),
 	}
 }
 
@@ -146,25 +150,18 @@ func (a *ovndAPI) verbose(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }
 
-func unlistedRoutes(streams context.Context, b OvndBackend) []router.Route {
-	open := func(_ context.Context, req types.UnlistedRequest) (struct{}, apicore.ProxySession, error) {
-		s, err := b.OpenUnlisted(req.ID)
-		return struct{}{}, s, err
-	}
-	check := func(types.UnlistedRequest) error { return nil }
-	return []router.Route{router.NewPostRoute("/ovnd/unlisted", apicore.Session(streams, check, open))}
+func (a *ovndAPI) openUnlisted(_ context.Context, req types.UnlistedRequest) (struct{}, apicore.ProxySession, error) {
+	s, err := a.backend.OpenUnlisted(req.ID)
+	return struct{}{}, s, err
 }
 
-// ipv6Routes serves /ovnd/ipv6.
-func ipv6Routes(b OvndBackend) []router.Route {
-	return []router.Route{router.NewPostRoute("/ovnd/ipv6", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-		var req types.IPv6Request
-		if err := httputils.ReadJSON(r, &req); err != nil {
-			return err
-		}
-		if req.Enabled == nil {
-			return cerrdefs.ErrInvalidArgument.WithMessage("the request lacks the field Enabled: set it to true or false")
-		}
-		return httputils.WriteJSON(w, http.StatusOK, b.SetIPv6(ctx, *req.Enabled))
-	})}
+func (a *ovndAPI) setIPv6(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	var req types.IPv6Request
+	if err := httputils.ReadJSON(r, &req); err != nil {
+		return err
+	}
+	if req.Enabled == nil {
+		return cerrdefs.ErrInvalidArgument.WithMessage("the request lacks the field Enabled: set it to true or false")
+	}
+	return httputils.WriteJSON(w, http.StatusOK, a.backend.SetIPv6(ctx, *req.Enabled))
 }

@@ -4,11 +4,9 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
-
-	"github.com/moby/moby/v2/daemon/server/router"
-	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
 	"github.com/ovnd/ovnd/internal/build/server"
 )
@@ -43,21 +41,16 @@ func TestRoutesPage(t *testing.T) {
 		}
 	}
 	// Only the existence of the calls matters; none is made.
-	cfg := Config{
-		Stored: struct{ StoredContainers }{}, Containers: struct{ ContainerBackend }{},
-		Images: struct{ ImageBackend }{}, Volumes: struct{ VolumeBackend }{},
-	}
+	s := New(nil, nil, nil, nil, nil, nil, nil)
 	served := make(map[string]bool)
-	for _, list := range [][]router.Route{
-		systemRoutes(cfg, nil), server.New(nil).Routes(t.Context()), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil, nil),
-		imageRoutes(cfg), volumeRoutes(cfg, nil), swarmrouter.NewRouter(nil).Routes(),
-	} {
-		for _, r := range list {
-			call := r.Method() + " " + strings.TrimSuffix(routeSyntax.ReplaceAllString(r.Path(), ""), "/")
-			served[call] = true
-			if s := documented[call]; r.Method() != http.MethodOptions && s != "works" && s != "differs" {
-				t.Errorf("%s is served; docs/guides/switch-from-docker.md says %q", call, s)
-			}
+	for _, r := range slices.Concat(s.DockerRoutes(nil, server.New(nil), s.NoOtherNodes()), s.VolumeRoutes(nil, nil), SwarmRoutes(nil)) {
+		if strings.HasPrefix(r.Path(), "/ovnd/") {
+			continue
+		}
+		call := r.Method() + " " + strings.TrimSuffix(routeSyntax.ReplaceAllString(r.Path(), ""), "/")
+		served[call] = true
+		if s := documented[call]; r.Method() != http.MethodOptions && s != "works" && s != "differs" {
+			t.Errorf("%s is served; docs/guides/switch-from-docker.md says %q", call, s)
 		}
 	}
 	for call, s := range documented {

@@ -140,8 +140,7 @@ func TestConnectEndsWithServer(t *testing.T) {
 	p.carried.Wait()
 }
 
-// TestProxyRefusals: invalid requests do not reach the backend. A node without proxies
-// does not have the calls.
+// TestProxyRefusals: invalid requests do not reach the backend.
 func TestProxyRefusals(t *testing.T) {
 	f := newFakeNode()
 	p := &fakeProxies{}
@@ -177,9 +176,6 @@ func TestProxyRefusals(t *testing.T) {
 	}
 	if env, err := serve(t, f).ovndClient(t).Env(t.Context()); err != nil || env.Listen != "127.0.0.1:1080" {
 		t.Errorf("env: %+v, %v", env, err)
-	}
-	if _, err := serve(t, newFakeNode()).ovndClient(t).Env(t.Context()); err == nil {
-		t.Error("a node without proxies answers")
 	}
 }
 

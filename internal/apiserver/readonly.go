@@ -3,7 +3,6 @@ package apiserver
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
-// This file serves the clients that have mounted the socket read-only: see [Config.ReadsOnly].
+// This file serves the clients that have mounted the socket read-only: see [Listener.ReadsOnly].
 
 // readable is the allowlist of those clients, by a route's method and pattern. Each entry returns the handler for them.
 // A route belongs here only if it changes nothing, contacts no other host than a node, keeps the connection for HTTP,
@@ -64,15 +63,13 @@ func unchanged(serve httputils.APIFunc) httputils.APIFunc { return serve }
 
 // readOnlyRoutes returns the routes for read-only clients. The refused ones stay in the list, so that a path matches the
 // same pattern for all clients.
-func readOnlyRoutes(routers []router.Router) (list routes) {
-	for _, r := range routers {
-		for _, route := range r.Routes() {
-			serve := refuseReadOnly
-			if adapt := readable[route.Method()+" "+route.Path()]; adapt != nil {
-				serve = adapt(route.Handler())
-			}
-			list = append(list, router.NewRoute(route.Method(), route.Path(), serve))
+func readOnlyRoutes(all []router.Route) (list []router.Route) {
+	for _, route := range all {
+		serve := refuseReadOnly
+		if adapt := readable[route.Method()+" "+route.Path()]; adapt != nil {
+			serve = adapt(route.Handler())
 		}
+		list = append(list, router.NewRoute(route.Method(), route.Path(), serve))
 	}
 	return list
 }
@@ -85,12 +82,9 @@ func refuseReadOnly(_ context.Context, _ http.ResponseWriter, r *http.Request, _
 
 type readsOnlyKey struct{}
 
-// withAccess stores in a connection's context how to find out whether its client may only read. readsOnly may be nil.
-func withAccess(ctx context.Context, c net.Conn, readsOnly func(net.Conn) func() bool) context.Context {
-	if readsOnly == nil {
-		return ctx
-	}
-	return context.WithValue(ctx, readsOnlyKey{}, readsOnly(c))
+// withAccess stores in a connection's context how to find out whether its client may only read.
+func withAccess(ctx context.Context, readsOnly func() bool) context.Context {
+	return context.WithValue(ctx, readsOnlyKey{}, readsOnly)
 }
 
 func isReadOnly(ctx context.Context) bool {

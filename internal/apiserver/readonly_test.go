@@ -3,10 +3,10 @@ package apiserver
 import (
 	"context"
 	"encoding/json"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,42 +19,35 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// allBackends returns a configuration with which each route exists. Only those of fakeNode can be called.
-func allBackends(f *fakeNode) Config {
-	return Config{
-		Networks: f, Swarm: f, Containers: newFakeContainers(), System: f, Ovnd: ovndFake{f},
-		Proxies: struct{ apicore.ProxyBackend }{}, Images: struct{ ImageBackend }{},
-		Events: model.NewEventLog(), Metrics: http.NotFoundHandler(), DockerDriver: http.NotFoundHandler(),
-		Stored: struct{ StoredContainers }{}, Services: struct{ apicore.ServiceBackend }{}, Guests: struct{ GuestSource }{},
-		Volumes: struct{ VolumeBackend }{}, Counters: struct{ CounterBackend }{}, Reconnect: struct{ apicore.ReconnectBackend }{},
-		Capture: struct{ CaptureBackend }{}, Check: struct{ CheckBackend }{}, Backup: struct{ BackupBackend }{},
-		Flows: struct{ FlowBackend }{}, Faults: struct{ FaultBackend }{}, Moves: struct{ MoveBackend }{},
-		Leader: struct{ LeaderBackend }{}, Nodes: struct{ NodeDialer }{}, CheckStack: struct{ stackChecker }{},
-		ReadsOnly: func(net.Conn) func() bool { return func() bool { return true } },
-	}
+// readOnlyServer returns routes that include all readable ones, and their handler. Only those of fakeNode can be called.
+func readOnlyServer() ([]router.Route, http.Handler) {
+	f := newFakeNode()
+	s := f.server(model.NewEventLog())
+	all := slices.Concat(
+		f.routes(s), CounterRoutes(struct{ CounterBackend }{}, nil, nil), InvitationRoutes(struct{ GuestSource }{}),
+		apicore.ReconnectRoutes(nil), BackupRoutes(nil, nil), missingRoutes(),
+	)
+	return all, s.handler(all, http.NotFoundHandler())
 }
 
 // askReadOnly sends a request of a read-only client.
-func askReadOnly(t *testing.T, s *Server, method, path string) *httptest.ResponseRecorder {
+func askReadOnly(t *testing.T, h http.Handler, method, path string) *httptest.ResponseRecorder {
 	answer := httptest.NewRecorder()
-	s.handler.ServeHTTP(answer, httptest.NewRequestWithContext(withAccess(t.Context(), nil, s.readsOnly), method, path, nil))
+	h.ServeHTTP(answer, httptest.NewRequestWithContext(withAccess(t.Context(), func() bool { return true }), method, path, nil))
 	return answer
 }
 
 // Each route is refused, unless the allowlist has it. So is a new one.
 func TestReadOnlyRoutes(t *testing.T) {
-	cfg := allBackends(newFakeNode())
-	s, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	all, s := readOnlyServer()
 	variable, exists := regexp.MustCompile(`\{.*?\}`), make(map[string]bool)
-	for _, route := range readOnlyRoutes(allRoutes(t.Context(), cfg, s.execs)) {
+	for _, route := range readOnlyRoutes(all) {
 		name := route.Method() + " " + route.Path()
 		if exists[name] = true; readable[name] != nil {
 			continue
@@ -87,13 +80,7 @@ func TestReadOnlyRoutes(t *testing.T) {
 
 // These are the calls of Traefik, caddy-docker-proxy and Prometheus, without those for single objects.
 func TestReadOnlyDiscovery(t *testing.T) {
-	f := newFakeNode()
-	s, err := New(Config{
-		Networks: f, Swarm: f, Containers: f.containers, System: f, Ovnd: ovndFake{f}, Events: model.NewEventLog(), ReadsOnly: allBackends(f).ReadsOnly,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, s := readOnlyServer()
 	for _, path := range []string{"/_ping", "/version", "/info", "/services", "/tasks", "/nodes", "/networks", "/containers/json", "/events?until=1"} {
 		if got := askReadOnly(t, s, http.MethodGet, "/v1.44"+path); got.Code != http.StatusOK {
 			t.Errorf("%s: status %d, %s", path, got.Code, got.Body)

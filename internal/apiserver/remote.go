@@ -22,17 +22,10 @@ import (
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
-// A NodeDialer connects a manager to [Server.RunChannel] on the other nodes of its swarm.
-type NodeDialer = remote.Dialer
-
 // A forwarder passes a manager's requests for a task on to the task's node.
 type forwarder struct {
 	*remote.Client
 	containers ContainerBackend
-}
-
-func newForwarder(streams context.Context, cfg Config) *forwarder {
-	return &forwarder{Client: &remote.Client{Streams: streams, Swarm: cfg.Swarm, Nodes: cfg.Nodes}, containers: cfg.Containers}
 }
 
 // A taskConn is a connection to the node of a task.
@@ -44,7 +37,7 @@ type taskConn struct {
 // dialTask connects to the node of the task that term names. It returns nil if this node has to answer: the
 // task is here, or there is none.
 func (rm *forwarder) dialTask(ctx context.Context, term string) (*taskConn, error) {
-	if rm.Nodes == nil || rm.containers == nil || isHere(rm.containers.Containers(), term) {
+	if rm.Nodes == nil || isHere(rm.containers.Containers(), term) {
 		return nil, nil
 	}
 	t, task := remote.FindTask(rm.Swarm, term)

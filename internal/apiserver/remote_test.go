@@ -50,7 +50,12 @@ func (taskSwarm) GetNode(id string) (swarm.Node, error) {
 }
 
 func muxOf(list []router.Route) http.Handler {
-	return apicore.NewMux(slog.New(slog.DiscardHandler), "", routes(list))
+	return apicore.NewMux(slog.New(slog.DiscardHandler), "", list)
+}
+
+// channelOf returns the channel of a worker. Only the routes for containers and volumes can be called.
+func channelOf(s *Server) []router.Route {
+	return s.ChannelRoutes(nil, nil, nil, nil, nil, nil, nil, s.OtherNodes(nil, workerDialer{}))
 }
 
 func postTo(list []router.Route, path string) *httptest.ResponseRecorder {
@@ -65,9 +70,9 @@ func TestChannelKillsAndPausesOnlyTasks(t *testing.T) {
 		task.State.Status, box.State.Status = status, status
 		backend := obedientContainers{list: []model.Container{task, box}}
 		var log strings.Builder
-		cfg := Config{Containers: backend, Stored: backend, Nodes: workerDialer{}, Events: model.NewEventLog(), Log: slog.New(slog.NewTextHandler(&log, nil))}
+		s := New(nil, nil, backend, nil, nil, model.NewEventLog(), slog.New(slog.NewTextHandler(&log, nil)))
 		for name, want := range map[string]int{"web.1": http.StatusNoContent, "box": http.StatusNotFound} {
-			w := postTo(channelRoutes(t.Context(), cfg, nil), "/containers/"+name+"/"+action)
+			w := postTo(channelOf(s), "/containers/"+name+"/"+action)
 			if w.Code != want || !strings.Contains(log.String(), "action="+action+" task="+name) {
 				t.Errorf("%s %s: %d %s, want %d; the log has %q", action, name, w.Code, w.Body, want, &log)
 			}
@@ -76,11 +81,9 @@ func TestChannelKillsAndPausesOnlyTasks(t *testing.T) {
 }
 
 func TestKillNamesNodeAndRemedy(t *testing.T) {
-	cfg := Config{
-		Containers: containerList{}, Nodes: workerDialer{}, Log: slog.New(slog.DiscardHandler),
-		Swarm: taskSwarm{tasks: []swarm.Task{{ID: "x", ServiceID: "web", Slot: 1, NodeID: "n2", Status: swarm.TaskStatus{State: swarm.TaskStateRunning}}}},
-	}
-	old, withoutTask := httptest.NewServer(muxOf(nil)), httptest.NewServer(muxOf(channelRoutes(t.Context(), cfg, nil)))
+	s := New(nil, nil, obedientContainers{}, nil, nil, nil, slog.New(slog.DiscardHandler))
+	tasks := taskSwarm{tasks: []swarm.Task{{ID: "x", ServiceID: "web", Slot: 1, NodeID: "n2", Status: swarm.TaskStatus{State: swarm.TaskStateRunning}}}}
+	old, withoutTask := httptest.NewServer(muxOf(nil)), httptest.NewServer(muxOf(channelOf(s)))
 	defer old.Close()
 	defer withoutTask.Close()
 	for worker, want := range map[*httptest.Server]string{
@@ -88,8 +91,8 @@ func TestKillNamesNodeAndRemedy(t *testing.T) {
 		old:         "the other node runs an earlier version of ovnd: upgrade it",
 		withoutTask: `{"message":"cannot kill container: web.1.x: No such container`,
 	} {
-		cfg.Nodes = workerDialer{worker}
-		if w := postTo(containerRoutes(cfg, nil, newForwarder(t.Context(), cfg)), "/containers/web.1/kill"); !strings.Contains(w.Body.String(), want) {
+		manager := s.DockerRoutes(nil, noBuilds{}, s.OtherNodes(tasks, workerDialer{worker}))
+		if w := postTo(manager, "/containers/web.1/kill"); !strings.Contains(w.Body.String(), want) {
 			t.Errorf("got %s, want %s", w.Body, want)
 		}
 	}

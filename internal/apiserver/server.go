@@ -2,11 +2,11 @@ package apiserver
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,141 +16,84 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
-	"github.com/ovnd/ovnd/internal/apiserver/faults"
-	"github.com/ovnd/ovnd/internal/cluster/volumecopy"
+	"github.com/ovnd/ovnd/internal/apiserver/remote"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// Config configures a [Server]. Optional fields may be nil.
-type Config struct {
-	Networks   NetworkBackend
-	Swarm      SwarmBackend     // nil on a guest
-	AsGuest    *GuestConfig     // nil on a member
-	Containers ContainerBackend // optional
-	Stored     StoredContainers // nil: clients cannot create containers
-	System     SystemBackend
-	Ovnd       OvndBackend
-	Proxies    apicore.ProxyBackend     // optional
-	Services   apicore.ServiceBackend   // optional
-	Guests     GuestSource              // optional
-	Images     ImageBackend             // optional
-	Volumes    VolumeBackend            // optional
-	Counters   CounterBackend           // optional
-	Reconnect  apicore.ReconnectBackend // optional
-	Capture    CaptureBackend           // optional
-	Check      CheckBackend             // optional
-	Backup     BackupBackend            // optional
-	Flows      FlowBackend              // optional; needs Nodes
-	Faults     FaultBackend             // optional; needs Nodes
-	Moves      MoveBackend              // optional
-	Leader     LeaderBackend            // optional
-	Nodes      NodeDialer               // optional; nil on a guest
-	Metrics    http.Handler             // optional; serves /metrics
-	Events     *model.EventLog
-	// VolumeClaims returns the volumes that services name, or why the node does not know them. It is optional.
-	VolumeClaims func() (model.VolumeClaims, error)
-	// CheckStack serves a [types.StackCheck] and a [types.Reservation]. It is optional.
-	CheckStack stackChecker
-	// VolumeAgent copies volumes for managers. It is optional.
-	VolumeAgent *volumecopy.Agent
-	// Builds builds images. It is optional.
-	Builds buildServer
-	// Policy returns the rules of services, for Check and Flows. It is optional.
-	Policy policySource
-	// DockerDriver serves the calls of a dockerd that uses the node as its network
-	// driver. It is optional.
-	DockerDriver http.Handler
-	// ReadsOnly is called with each new connection, and must not block. Its result is called for each request, and
-	// reports whether the client has mounted the socket read-only. It is optional.
-	ReadsOnly func(net.Conn) func() bool
-	Log       *slog.Logger // slog.Default if nil
-}
-
-// Server serves the API. Create one with [New].
+// Server serves the API. It holds the backends that members and guests share. Create one with [New].
 type Server struct {
-	log         *slog.Logger
-	handler     http.Handler
-	forManagers http.Handler
-	readsOnly   func(net.Conn) func() bool
-	execs       *execs
-	endStreams  context.CancelFunc
-	grace       time.Duration // for pending requests
+	system     SystemBackend
+	networks   NetworkBackend
+	containers ContainerStore
+	images     ImageBackend
+	volumes    VolumeBackend
+	events     *model.EventLog
+	log        *slog.Logger
+
+	streams    context.Context
+	endStreams context.CancelFunc
+	execs      *execs
+	grace      time.Duration // for pending requests
 }
 
-// A buildServer serves the routes of builds.
-type buildServer interface {
-	// Routes returns the routes. The end of streams ends all builds.
+// New returns a server without routes. [Server.Run] and [Server.RunChannel] take the routes.
+func New(
+	system SystemBackend, networks NetworkBackend, containers ContainerStore, images ImageBackend, volumes VolumeBackend,
+	events *model.EventLog, log *slog.Logger,
+) *Server {
+	s := &Server{system: system, networks: networks, containers: containers, images: images, volumes: volumes, events: events, log: log}
+	s.streams, s.endStreams = context.WithCancel(context.Background())
+	s.execs, s.grace = newExecs(s.streams), apicore.Grace
+	return s
+}
+
+// Streams returns a context that ends when the server begins to stop. Requests without an end of their own end with it.
+func (s *Server) Streams() context.Context { return s.streams }
+
+// OtherNodes returns a member's client for the other nodes of its swarm.
+func (s *Server) OtherNodes(swarm remote.Swarm, nodes remote.Dialer) *remote.Client {
+	return &remote.Client{Streams: s.streams, Swarm: swarm, Nodes: nodes}
+}
+
+// NoOtherNodes returns a guest's client, which knows no other node.
+func (s *Server) NoOtherNodes() *remote.Client { return &remote.Client{Streams: s.streams} }
+
+// A BuildBackend builds images.
+type BuildBackend interface {
+	// Routes returns the routes of builds. The end of streams ends all builds.
 	Routes(streams context.Context) []router.Route
 	CacheUsage() ([]build.CacheRecord, error)
 }
 
-func buildRoutes(streams context.Context, b buildServer) []router.Route {
-	if b == nil {
-		return nil
-	}
-	return b.Routes(streams)
+// DockerRoutes serves Docker's calls about the engine, builds, networks, containers and images.
+func (s *Server) DockerRoutes(swarm SwarmState, builds BuildBackend, others *remote.Client) []router.Route {
+	visible := withoutTestCommand{s.containers}
+	containers := s.containerAPI(visible)
+	containers.swarm, containers.remote = others.Swarm, &forwarder{others, s.containers}
+	system := &systemAPI{Server: s, swarm: swarm, visible: visible}
+	networks := &networkAPI{backend: s.networks, containers: containers, events: s.events, log: s.log}
+	return slices.Concat(
+		system.routes(),
+		builds.Routes(s.streams),
+		usageAPI{visible, s.images, s.volumes, builds}.routes(),
+		networks.routes(),
+		containers.storedRoutes(),
+		containers.routes(),
+		imageServer{s.images, visible, s.events}.routes(),
+	)
 }
 
-// A policySource returns the current rules of services.
-type policySource interface{ policy.Source }
-
-// New returns a server for the backends in cfg.
-func New(cfg Config) (*Server, error) {
-	hasSwarm := cfg.Swarm != nil || cfg.AsGuest != nil
-	if cfg.Networks == nil || !hasSwarm || cfg.System == nil || cfg.Ovnd == nil || cfg.Events == nil {
-		return nil, errors.New("api: Config needs Networks, Swarm, System, Ovnd and Events")
-	}
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
-	streams, endStreams := context.WithCancel(context.Background())
-	s := &Server{log: cfg.Log, readsOnly: cfg.ReadsOnly, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
-	version, routers := cfg.System.System().Version, allRoutes(streams, cfg, s.execs)
-	full := dockerDriverCalls(cfg.DockerDriver, oldVersions(apicore.NewMux(cfg.Log, version, routers...)))
-	limited := sync.OnceValue(func() http.Handler { return oldVersions(apicore.NewMux(cfg.Log, version, readOnlyRoutes(routers))) })
-	s.handler = checkPeer(limitBody(byAccess(full, limited)))
-	s.forManagers = limitBody(apicore.NewMux(cfg.Log, version, routes(channelRoutes(streams, cfg, s.execs))))
-	return s, nil
+// handler serves the routes of the node's socket. It tries them in order.
+func (s *Server) handler(list []router.Route, dockerDriver http.Handler) http.Handler {
+	list = slices.Concat(list, missingRoutes()) // last: their patterns match everything
+	full := dockerDriverCalls(dockerDriver, oldVersions(s.mux(list)))
+	limited := sync.OnceValue(func() http.Handler { return oldVersions(s.mux(readOnlyRoutes(list))) })
+	return checkPeer(limitBody(byAccess(full, limited)))
 }
 
-// allRoutes returns the routes of the node's socket, in the order in which they are tried.
-func allRoutes(streams context.Context, cfg Config, execs *execs) []router.Router {
-	rm := newForwarder(streams, cfg)
-	docker := cfg // for Docker's own routes
-	if cfg.Containers != nil {
-		docker.Containers = withoutTestCommand{cfg.Containers}
-	}
-	return []router.Router{
-		routes(systemRoutes(docker, streams.Done())),
-		routes(buildRoutes(streams, cfg.Builds)),
-		routes(usageRoutes(docker)),
-		routes(networkRoutes(docker)),
-		swarmRoutes(cfg),
-		routes(containerRoutes(docker, execs, rm)),
-		routes(ovndRoutes(cfg)),
-		routes(unlistedRoutes(streams, cfg.Ovnd)),
-		routes(ipv6Routes(cfg.Ovnd)),
-		routes(keysRoutes(cfg.Ovnd)),
-		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
-		routes(counterRoutes(cfg.Counters, cfg.Metrics, rm)),
-		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),
-		routes(apicore.ServiceRoutes(streams, cfg.Services)),
-		routes(guestRoutes(cfg.Guests)),
-		routes(imageRoutes(docker)),
-		routes(volumeRoutes(cfg, rm)),
-		routes(swarmVolumeRoutes(cfg, rm)),
-		routes(captureRoutes(streams, cfg.Capture, rm)),
-		routes(checkRoutes(checkerConfig(cfg), rm.Client)),
-		routes(backupRoutes(streams, cfg.Backup, rm)),
-		routes(flowRoutes(cfg.Flows, cfg.Policy, rm.Client)),
-		routes(faults.Routes(cfg.Faults, cfg.Containers, cfg.Networks, rm.Client)),
-		routes(moveRoutes(streams, cfg.Moves)),
-		routes(handOverRoutes(cfg.Leader)),
-		routes(stackRoutes(cfg.CheckStack)),
-		routes(missingRoutes()), // last: its patterns match everything
-	}
+func (s *Server) mux(list []router.Route) http.Handler {
+	return apicore.NewMux(s.log, s.system.System().Version, list)
 }
 
 // oldVersions serves the versions 1.18 to 1.23 as 1.24. Clients such as skopeo of Debian
@@ -169,9 +112,6 @@ func oldVersions(next http.Handler) http.Handler {
 // dockerDriverCalls passes the calls of Docker's plugin protocol to driver. Their paths
 // have no API version.
 func dockerDriverCalls(driver, next http.Handler) http.Handler {
-	if driver == nil {
-		return next
-	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/Plugin.") || strings.HasPrefix(r.URL.Path, "/NetworkDriver.") {
 			driver.ServeHTTP(w, r)
@@ -195,15 +135,26 @@ func limitBody(next http.Handler) http.Handler {
 	})
 }
 
-// Run serves on ln, a listener of unix sockets, until ctx ends. Then it ends all streams,
-// gives other requests two seconds, closes ln and returns nil. Call Run once.
-func (s *Server) Run(ctx context.Context, ln net.Listener) error {
+// A Listener accepts connections on unix sockets, and knows which of them come from tasks.
+type Listener interface {
+	net.Listener
+	localsock.Admitter
+	// ReadsOnly is called with each new connection, and must not block. Its result is called for each request, and
+	// reports whether the client has mounted the socket read-only.
+	ReadsOnly(net.Conn) func() bool
+}
+
+// Run serves routes on ln until ctx ends. Then it ends all streams, gives other requests two seconds, closes ln and
+// returns nil. dockerDriver gets the calls of a dockerd that uses the node as its network driver. Call Run once.
+func (s *Server) Run(ctx context.Context, ln Listener, routes []router.Route, dockerDriver http.Handler) error {
 	defer s.execs.wait()
-	others, _ := ln.(localsock.Admitter)
-	connContext := func(ctx context.Context, c net.Conn) context.Context {
-		return withAccess(withPeer(ctx, c, others), c, s.readsOnly)
-	}
-	return apicore.Server{Handler: s.handler, ConnContext: connContext, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
+	return s.serve(ctx, ln, s.handler(routes, dockerDriver), func(ctx context.Context, c net.Conn) context.Context {
+		return withAccess(withPeer(ctx, c, ln), ln.ReadsOnly(c))
+	})
+}
+
+func (s *Server) serve(ctx context.Context, ln net.Listener, h http.Handler, withConn func(context.Context, net.Conn) context.Context) error {
+	return apicore.Server{Handler: h, ConnContext: withConn, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }
 
 // sendFiles sends an archive that write writes.

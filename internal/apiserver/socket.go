@@ -95,12 +95,12 @@ func removeStale(path string) error {
 type peerKey struct{}
 
 // withPeer stores in the context whether the connection's client may use the node: nil,
-// or the reason to refuse its requests. others may be nil.
+// or the reason to refuse its requests.
 func withPeer(ctx context.Context, c net.Conn, others localsock.Admitter) context.Context {
 	cred, err := localsock.PeerOf(c)
 	if err == nil {
 		ctx = localsock.WithPeerPID(ctx, int(cred.Pid))
-		if err = allowUID(cred.Uid); err != nil && others != nil && others.Admits(c, cred) {
+		if err = allowUID(cred.Uid); err != nil && others.Admits(c, cred) {
 			err = nil
 		}
 	}

@@ -116,7 +116,7 @@ func TestPeer(t *testing.T) {
 	h := checkPeer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	try := func(c net.Conn) *httptest.ResponseRecorder {
 		rec := httptest.NewRecorder()
-		h.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/info", nil).WithContext(withPeer(context.Background(), c, nil)))
+		h.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/info", nil).WithContext(withPeer(context.Background(), c, ownListener{})))
 		return rec
 	}
 	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))

@@ -10,11 +10,8 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// stackRoutes serves the check of a stack, and the reservation of its addresses. check may be nil.
-func stackRoutes(check stackChecker) []router.Route {
-	if check == nil {
-		return nil
-	}
+// StackRoutes serves the check of a stack, and the reservation of its addresses.
+func StackRoutes(check StackBackend) []router.Route {
 	return []router.Route{stackRoute("/ovnd/stack/check", check.CheckStack), stackRoute("/ovnd/stack/reserve", check.ReserveAddresses)}
 }
 
@@ -32,8 +29,8 @@ func stackRoute[T any](path string, serve func(context.Context, T) error) router
 	})
 }
 
-// A stackChecker prepares the deployment of a stack.
-type stackChecker interface {
+// A StackBackend prepares the deployment of a stack.
+type StackBackend interface {
 	// CheckStack returns why the swarm would refuse a stack.
 	CheckStack(context.Context, types.StackCheck) error
 	// ReserveAddresses keeps addresses free for a stack's services.

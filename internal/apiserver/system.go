@@ -29,18 +29,18 @@ import (
 
 // systemAPI serves /_ping, /version, /info and /events.
 type systemAPI struct {
-	cfg  Config
-	stop <-chan struct{}
+	*Server
+	swarm   SwarmState
+	visible ContainerBackend // the containers that Docker's clients see
 }
 
-func systemRoutes(cfg Config, stop <-chan struct{}) []router.Route {
-	a := &systemAPI{cfg: cfg, stop: stop}
+func (a *systemAPI) routes() []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/_ping", a.ping),
 		router.NewHeadRoute("/_ping", a.ping),
 		router.NewGetRoute("/version", a.version),
 		router.NewGetRoute("/info", a.info),
-		router.NewGetRoute("/events", a.events),
+		router.NewGetRoute("/events", a.followEvents),
 	}
 }
 
@@ -48,10 +48,8 @@ func (a *systemAPI) ping(_ context.Context, w http.ResponseWriter, r *http.Reque
 	h := w.Header()
 	h.Set("Cache-Control", "no-cache, no-store, must-revalidate")
 	h.Set("Pragma", "no-cache")
-	h.Set("Swarm", a.cfg.swarmState().Status())
-	if a.cfg.Builds != nil {
-		h.Set("Builder-Version", string(build.BuilderBuildKit))
-	}
+	h.Set("Swarm", a.swarm.Status())
+	h.Set("Builder-Version", string(build.BuilderBuildKit))
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	if r.Method == http.MethodHead {
 		h.Set("Content-Length", "0")
@@ -62,7 +60,7 @@ func (a *systemAPI) ping(_ context.Context, w http.ResponseWriter, r *http.Reque
 }
 
 func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-	sys := a.cfg.System.System()
+	sys := a.system.System()
 	kernel := kernelVersion()
 	return httputils.WriteJSON(w, http.StatusOK, system.VersionResponse{
 		Platform:      system.PlatformInfo{Name: "ovnd"},
@@ -95,19 +93,15 @@ func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Re
 }
 
 func (a *systemAPI) info(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-	sys := a.cfg.System.System()
+	sys := a.system.System()
 	info := engineInfo(sys)
-	info.NEventsListener, info.Swarm = model.Subscribers(a.cfg.Events), a.cfg.swarmState().Info(ctx)
-	if a.cfg.Containers != nil {
-		countContainers(&info, a.cfg.Containers.Containers())
+	info.NEventsListener, info.Swarm = model.Subscribers(a.events), a.swarm.Info(ctx)
+	countContainers(&info, a.visible.Containers())
+	images, err := a.images.List()
+	if err != nil {
+		return err
 	}
-	if a.cfg.Images != nil {
-		images, err := a.cfg.Images.List()
-		if err != nil {
-			return err
-		}
-		info.Images = len(images)
-	}
+	info.Images = len(images)
 	info.Warnings = append(info.Warnings, info.Swarm.Warnings...)
 	if versions.LessThan(httputils.VersionFromContext(ctx), "1.50") {
 		return httputils.WriteJSON(w, http.StatusOK, legacyInfo{
@@ -148,12 +142,10 @@ func runtimes() map[string]system.RuntimeWithStatus {
 // engineInfo describes the node without its containers.
 func engineInfo(sys System) system.Info {
 	info := system.Info{
-		ID:                sys.ID,
-		Name:              sys.Hostname,
-		Containers:        sys.Running,
-		ContainersRunning: sys.Running,
-		Driver:            "overlayfs",
-		DriverStatus:      [][2]string{{"userxattr", "true"}},
+		ID:           sys.ID,
+		Name:         sys.Hostname,
+		Driver:       "overlayfs",
+		DriverStatus: [][2]string{{"userxattr", "true"}},
 		Plugins: system.PluginsInfo{
 			Volume: []string{"local"}, Network: []string{"bridge", "host", "null", "overlay"}, Log: []string{"json-file", "local", "none"},
 		},
@@ -179,10 +171,9 @@ func engineInfo(sys System) system.Info {
 		SecurityOptions:    []string{"name=userns"},
 		// Containers survive the node's restart.
 		LiveRestoreEnabled: true,
-		Warnings:           slices.Clone(sys.Warnings),
 	}
 	if len(sys.Controllers) == 0 {
-		info.Warnings = append([]string{noLimits}, info.Warnings...)
+		info.Warnings = []string{noLimits}
 	}
 	info.MemoryLimit = slices.Contains(sys.Controllers, "memory")
 	info.SwapLimit = info.MemoryLimit
@@ -222,7 +213,7 @@ func registryConfig(r image.Registries) *registry.ServiceConfig {
 
 // countContainers sets the numbers of running, paused and other containers.
 func countContainers(info *system.Info, list []model.Container) {
-	info.Containers, info.ContainersRunning, info.ContainersPaused = len(list), 0, 0
+	info.Containers = len(list)
 	for _, c := range list {
 		switch c.State.Status {
 		case container.StateRunning:

@@ -15,24 +15,24 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 )
 
-// usageAPI serves /system/df, and empty lists of plugins and, without a builder, of
-// the build cache. Tools that show or clean up a whole engine would stop at an error.
-type usageAPI struct{ cfg Config }
+// usageAPI serves /system/df, and an empty list of plugins: tools that show or clean up a whole engine would stop at
+// an error.
+type usageAPI struct {
+	containers ContainerBackend
+	images     ImageBackend
+	volumes    VolumeBackend
+	builds     BuildBackend
+}
 
-func usageRoutes(cfg Config) []router.Route {
-	a := usageAPI{cfg}
+func (a usageAPI) routes() []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/system/df", a.diskUsage),
-		router.NewGetRoute("/plugins", answer([]plugin.Plugin{})),
-		router.NewPostRoute("/build/prune", answer(build.CachePruneReport{CachesDeleted: []string{}})),
+		router.NewGetRoute("/plugins", noPlugins),
 	}
 }
 
-// answer returns a handler that always responds with v.
-func answer(v any) httputils.APIFunc {
-	return func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-		return httputils.WriteJSON(w, http.StatusOK, v)
-	}
+func noPlugins(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	return httputils.WriteJSON(w, http.StatusOK, []plugin.Plugin{})
 }
 
 // legacyUsage has the fields of /system/df before API version 1.52. Kinds that were not
@@ -63,16 +63,16 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 		var err error
 		switch system.DiskUsageObject(t) {
 		case system.ContainerObject:
-			now.ContainerUsage, legacy.Containers = a.containers(verbose)
+			now.ContainerUsage, legacy.Containers = a.countContainers(verbose)
 		case system.ImageObject:
 			var list []image.Summary
-			now.ImageUsage, list, err = a.images(verbose)
+			now.ImageUsage, list, err = a.countImages(verbose)
 			legacy.Images = new(summariesFor(version, list))
 			legacy.LayersSize = now.ImageUsage.TotalSize
 		case system.VolumeObject:
-			now.VolumeUsage, legacy.Volumes, err = a.volumes(ctx, verbose)
+			now.VolumeUsage, legacy.Volumes, err = a.countVolumes(ctx, verbose)
 		case system.BuildCacheObject:
-			now.BuildCacheUsage, legacy.BuildCache, err = a.buildCache(verbose)
+			now.BuildCacheUsage, legacy.BuildCache, err = a.countBuildCache(verbose)
 		default:
 			err = invalid("unknown object type: %s", t)
 		}

@@ -12,13 +12,10 @@ import (
 	"github.com/moby/moby/api/types/volume"
 )
 
-// containers counts the containers and the bytes that they have written.
-func (a usageAPI) containers(verbose bool) (*container.DiskUsage, *[]container.Summary) {
+// countContainers counts the containers and the bytes that they have written.
+func (a usageAPI) countContainers(verbose bool) (*container.DiskUsage, *[]container.Summary) {
 	usage, list := &container.DiskUsage{}, []container.Summary{}
-	if a.cfg.Containers == nil {
-		return usage, &list
-	}
-	for _, c := range a.cfg.Containers.Containers() {
+	for _, c := range a.containers.Containers() {
 		s := summary(c, time.Now())
 		if c.Sizes != nil {
 			s.SizeRw, s.SizeRootFs = c.Sizes()
@@ -38,22 +35,19 @@ func (a usageAPI) containers(verbose bool) (*container.DiskUsage, *[]container.S
 	return usage, &list
 }
 
-// images counts the images and the bytes of their layers. A layer that several images
+// countImages counts the images and the bytes of their layers. A layer that several images
 // share counts once.
-func (a usageAPI) images(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summary, error) {
+func (a usageAPI) countImages(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summary, error) {
 	usage, list := &imagetypes.DiskUsage{}, []imagetypes.Summary{}
-	if a.cfg.Images == nil {
-		return usage, list, nil
-	}
-	images, err := a.cfg.Images.List()
+	images, err := a.images.List()
 	if err != nil {
 		return usage, nil, err
 	}
-	if usage.Reclaimable, err = a.cfg.Images.Leftovers(); err != nil {
+	if usage.Reclaimable, err = a.images.Leftovers(); err != nil {
 		return usage, nil, err
 	}
 	usage.TotalSize = usage.Reclaimable
-	users := imageUsers(a.cfg.Containers)
+	users := imageUsers(a.containers)
 	seen := make(map[string]bool)               // layers, by digest
 	for _, inUse := range []bool{true, false} { // a shared layer cannot be reclaimed
 		for _, img := range images {
@@ -88,26 +82,21 @@ func (a usageAPI) images(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summ
 	return usage, list, nil
 }
 
-// volumes counts the volumes. Volumes that no container uses can be reclaimed.
-func (a usageAPI) volumes(ctx context.Context, verbose bool) (*volume.DiskUsage, *[]volume.Volume, error) {
+// countVolumes counts the volumes. Volumes that no container uses can be reclaimed.
+func (a usageAPI) countVolumes(ctx context.Context, verbose bool) (*volume.DiskUsage, *[]volume.Volume, error) {
 	usage, list := &volume.DiskUsage{}, []volume.Volume{}
-	if a.cfg.Volumes == nil {
-		return usage, &list, nil
-	}
-	volumes, err := a.cfg.Volumes.ListVolumes()
+	volumes, err := a.volumes.ListVolumes()
 	if err != nil {
 		return usage, nil, err
 	}
 	users := make(map[string]int64)
-	if a.cfg.Containers != nil {
-		for _, c := range a.cfg.Containers.Containers() {
-			for _, m := range c.Mounts {
-				users[m.Name]++
-			}
+	for _, c := range a.containers.Containers() {
+		for _, m := range c.Mounts {
+			users[m.Name]++
 		}
 	}
 	for _, v := range volumes {
-		size := a.cfg.Volumes.TreeSize(ctx, v.Mountpoint)
+		size := a.volumes.TreeSize(ctx, v.Mountpoint)
 		v.UsageData = &volume.UsageData{RefCount: users[v.Name], Size: size}
 		usage.TotalCount++
 		usage.TotalSize += size
@@ -138,13 +127,10 @@ func FolderSize(dir string) (size int64) {
 	return size
 }
 
-// buildCache counts the build cache. All of it can be removed.
-func (a usageAPI) buildCache(verbose bool) (*build.DiskUsage, *[]build.CacheRecord, error) {
-	usage, list := &build.DiskUsage{}, []build.CacheRecord{}
-	if a.cfg.Builds == nil {
-		return usage, &list, nil
-	}
-	list, err := a.cfg.Builds.CacheUsage()
+// countBuildCache counts the build cache. All of it can be removed.
+func (a usageAPI) countBuildCache(verbose bool) (*build.DiskUsage, *[]build.CacheRecord, error) {
+	usage := &build.DiskUsage{}
+	list, err := a.builds.CacheUsage()
 	for _, r := range list {
 		usage.TotalCount++
 		usage.TotalSize += r.Size

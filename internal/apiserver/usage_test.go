@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// TestEmptyLists: lists and prunes of unsupported objects return status 200 and an
+// TestEmptyLists: on an empty node, lists and prunes return status 200 and an
 // empty result, in the oldest and the newest version.
 func TestEmptyLists(t *testing.T) {
 	c := serve(t, newFakeNode()).httpClient(t)
@@ -26,7 +26,6 @@ func TestEmptyLists(t *testing.T) {
 		{"POST", "/containers/prune", `{"ContainersDeleted":[],"SpaceReclaimed":0}`},
 		{"POST", "/images/prune", `{"ImagesDeleted":[],"SpaceReclaimed":0}`},
 		{"POST", "/volumes/prune", `{"VolumesDeleted":[],"SpaceReclaimed":0}`},
-		{"POST", "/build/prune", `{"CachesDeleted":[],"SpaceReclaimed":0}`},
 		{"GET", "/v1.41/system/df", `{"LayersSize":0,"Images":[],"Containers":[],"Volumes":[],"BuildCache":[]}`},
 		{"GET", "/v1.42/system/df?type=volume", `{"LayersSize":0,"Volumes":[]}`},
 		{"GET", "/system/df?verbose=1", `{"ImageUsage":{},"ContainerUsage":{},"VolumeUsage":{},"BuildCacheUsage":{}}`},

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/internal/apiserver/remote"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
@@ -32,37 +33,27 @@ type VolumeBackend interface {
 	VolumeUsers() map[string][]string
 }
 
-// volumeRoutes serves Docker's calls about the node's own volumes. Without a backend, missingRoutes
-// answers them.
-func volumeRoutes(cfg Config, rm *forwarder) []router.Route {
-	if cfg.Volumes == nil {
-		return nil
-	}
-	s := newVolumeServer(cfg, rm)
+// VolumeRoutes serves Docker's calls about the node's own volumes, and ovnd's calls about the volumes of all nodes.
+// claims returns the volumes that services name, or why the node does not know them.
+func (s *Server) VolumeRoutes(claims func() (model.VolumeClaims, error), others *remote.Client) []router.Route {
+	v := volumeServer{volumeFinder{others, s.containers, s.volumes}, claims, s.system, s.events, s.log}
 	return []router.Route{
-		router.NewGetRoute("/volumes", s.list),
-		router.NewPostRoute("/volumes/create", s.create),
-		router.NewPostRoute("/volumes/prune", s.prune),
-		router.NewGetRoute("/volumes/{name:.+}", s.inspect),
-		router.NewDeleteRoute("/volumes/{name:.+}", s.remove),
+		router.NewGetRoute("/volumes", v.list),
+		router.NewPostRoute("/volumes/create", v.create),
+		router.NewPostRoute("/volumes/prune", v.prune),
+		router.NewGetRoute("/volumes/{name:.+}", v.inspect),
+		router.NewDeleteRoute("/volumes/{name:.+}", v.remove),
+		router.NewGetRoute("/ovnd/volumes", v.listAll),
+		router.NewDeleteRoute("/ovnd/volumes", v.removeAny),
 	}
 }
 
 type volumeServer struct {
 	volumeFinder
 	claims func() (model.VolumeClaims, error)
-	swarm  SwarmBackend // nil on a guest
 	system SystemBackend
 	events *model.EventLog
 	log    *slog.Logger
-}
-
-func newVolumeServer(cfg Config, rm *forwarder) volumeServer {
-	s := volumeServer{volumeFinder{rm, cfg.Volumes}, cfg.VolumeClaims, cfg.Swarm, cfg.System, cfg.Events, cfg.Log}
-	if s.claims == nil {
-		s.claims = func() (model.VolumeClaims, error) { return model.VolumeClaims{}, nil }
-	}
-	return s
 }
 
 // parseVolumeFilters parses a request's form, and returns its filters as a test. free says that nothing uses the volume.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/apiserver/remote"
 	"github.com/ovnd/ovnd/internal/cluster/channel"
@@ -34,11 +33,9 @@ const (
 
 var errSilent = fmt.Errorf("%w within %v", channel.ErrNoAnswer, reportTimeout)
 
-func volumeCopyRoutesForManagers(streams context.Context, agent *volumecopy.Agent, a *audit) []router.Route {
-	if agent == nil {
-		return nil
-	}
-	return []router.Route{router.NewPostRoute(volumeStepPath, func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+// serveVolumeStep returns the handler of [volumeStepPath].
+func serveVolumeStep(streams context.Context, agent *volumecopy.Agent, a *audit) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var step volumecopy.Step
 		if err := httputils.ReadJSON(r, &step); err != nil {
 			return err
@@ -57,15 +54,15 @@ func volumeCopyRoutesForManagers(streams context.Context, agent *volumecopy.Agen
 			}
 		})
 		return nil
-	})}
+	}
 }
 
-// RunVolumeSteps returns a function that runs steps on any node. It uses the Swarm, Nodes and VolumeAgent of cfg.
-func RunVolumeSteps(cfg Config) volumecopy.RunFunc {
-	rm := newForwarder(context.Background(), cfg)
+// RunVolumeSteps returns a function that runs steps on any node. agent runs those of this node.
+func RunVolumeSteps(swarm remote.Swarm, nodes remote.Dialer, agent *volumecopy.Agent) volumecopy.RunFunc {
+	rm := &remote.Client{Streams: context.Background(), Swarm: swarm, Nodes: nodes}
 	return func(ctx context.Context, nodeID string, step volumecopy.Step, report func(volumecopy.Report)) error {
 		if nodeID == rm.Nodes.NodeID() {
-			cfg.VolumeAgent.Run(ctx, step, report)
+			agent.Run(ctx, step, report)
 			return nil
 		}
 		node, err := rm.Swarm.GetNode(nodeID)

@@ -13,7 +13,6 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/apiserver/remote"
 	"github.com/ovnd/ovnd/internal/cluster/channel"
@@ -36,13 +35,14 @@ var errUnknownNode = errors.New("it is not in the swarm")
 
 // A volumeFinder implements model.VolumeFinder.
 type volumeFinder struct {
-	rm      *forwarder
-	volumes VolumeBackend
+	rm         *remote.Client
+	containers ContainerBackend
+	volumes    VolumeBackend
 }
 
-// NewVolumeFinder returns a finder that uses the Swarm, Nodes, Containers and Volumes of cfg.
-func NewVolumeFinder(cfg Config) model.VolumeFinder {
-	return volumeFinder{newForwarder(context.Background(), cfg), cfg.Volumes}
+// NewVolumeFinder returns a finder for the volumes of this node and of the other nodes of its swarm.
+func NewVolumeFinder(swarm remote.Swarm, nodes remote.Dialer, containers ContainerBackend, volumes VolumeBackend) model.VolumeFinder {
+	return volumeFinder{&remote.Client{Streams: context.Background(), Swarm: swarm, Nodes: nodes}, containers, volumes}
 }
 
 // FindVolumes implements model.VolumeFinder.
@@ -98,7 +98,7 @@ func (f volumeFinder) askOthers(ctx context.Context, nodeIDs []string, q model.V
 		answers[id] = model.VolumeAnswer{Err: missing}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n swarm.Node) bool { return answers[n.ID].Err == nil })
-	for _, a := range remote.Ask[[]model.NodeVolume](ctx, f.rm.Client, nodes, queryURL(q), findTimeout, remote.MaxAnswer) {
+	for _, a := range remote.Ask[[]model.NodeVolume](ctx, f.rm, nodes, queryURL(q), findTimeout, remote.MaxAnswer) {
 		switch {
 		case errors.Is(a.Err, context.DeadlineExceeded):
 			answers[a.ID] = model.VolumeAnswer{Err: channel.ErrNoAnswer}
@@ -146,7 +146,7 @@ func (f volumeFinder) describe(q model.VolumeQuery) ([]model.NodeVolume, error) 
 		return list, err
 	}
 	users, byID := f.volumes.VolumeUsers(), make(map[string]model.Container)
-	for _, c := range f.rm.containers.Containers() {
+	for _, c := range f.containers.Containers() {
 		byID[c.ID] = c
 	}
 	for i := range list {
@@ -190,15 +190,6 @@ func (f volumeFinder) measure(ctx context.Context, list []model.NodeVolume) {
 			list[i].Size = size
 		}
 	}
-}
-
-// volumeRoutesForManagers are the routes by which a manager sees and deletes the volumes of another node.
-func volumeRoutesForManagers(cfg Config, a *audit) []router.Route {
-	if cfg.Volumes == nil {
-		return nil
-	}
-	s := managersVolumes{volumeFinder{newForwarder(context.Background(), cfg), cfg.Volumes}, a}
-	return []router.Route{router.NewGetRoute(nodeVolumesPath, s.list), router.NewDeleteRoute(nodeVolumesPath, s.remove)}
 }
 
 // managersVolumes answers a manager's volumeFinder.

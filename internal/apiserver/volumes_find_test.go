@@ -44,7 +44,7 @@ func (l *listedVolumes) RemoveVolume(name string, _ ...string) error {
 
 // nodeServers are the other nodes of the manager n1, by ID. A node without a server is Docker's.
 type nodeServers struct {
-	SwarmBackend
+	remote.Swarm
 	byID map[string]http.Handler
 	t    *testing.T
 }
@@ -68,27 +68,23 @@ func (s nodeServers) DialNode(_ context.Context, n *swarm.Node) (net.Conn, error
 }
 
 // nodeWithVolumes has the volume data of a service, and the volume diary of its user.
-func nodeWithVolumes(t *testing.T) Config {
+func nodeWithVolumes() *Server {
 	task, ended, box := taskContainer("aaaaaaaaaaaa", "db.1.new"), taskContainer("bbbbbbbbbbbb", "db.1.old"), model.Container{ID: "c", Name: "box"}
 	task.State.Status, ended.State.Status = container.StateRunning, container.StateExited
 	volumes := &listedVolumes{
 		list:  []model.NodeVolume{{Name: "data", Mountpoint: "/dir", Size: -1, OfService: true}, {Name: "diary", Mountpoint: "/dir", Size: -1, Labels: map[string]string{"a": "b"}}},
 		users: map[string][]string{"data": {task.ID, ended.ID, box.ID}, "diary": {box.ID}},
 	}
-	return Config{
-		Containers: containerList{list: []model.Container{task, ended, box}}, Volumes: volumes,
-		Nodes: workerDialer{}, Log: slog.New(slog.DiscardHandler),
-	}
+	return New(nil, nil, obedientContainers{list: []model.Container{task, ended, box}}, nil, volumes, nil, slog.New(slog.DiscardHandler))
 }
 
 func finderWith(t *testing.T, others map[string]http.Handler) model.VolumeFinder {
-	cfg, nodes := nodeWithVolumes(t), nodeServers{byID: others, t: t}
-	cfg.Swarm, cfg.Nodes = nodes, nodes
-	return NewVolumeFinder(cfg)
+	s, nodes := nodeWithVolumes(), nodeServers{byID: others, t: t}
+	return NewVolumeFinder(nodes, nodes, s.containers, s.volumes)
 }
 
 func TestFindVolumesHidesPrivateOnes(t *testing.T) {
-	finder := finderWith(t, map[string]http.Handler{"n2": muxOf(channelRoutes(t.Context(), nodeWithVolumes(t), nil))})
+	finder := finderWith(t, map[string]http.Handler{"n2": muxOf(channelOf(nodeWithVolumes()))})
 	for _, c := range []struct {
 		node  string
 		names []string
@@ -138,12 +134,12 @@ func TestFindVolumesDistrustsAnswers(t *testing.T) {
 }
 
 func TestManagerRemovesOnlyUnusedVolumesOfServices(t *testing.T) {
-	cfg := nodeWithVolumes(t)
-	volumes := cfg.Volumes.(*listedVolumes)
+	s := nodeWithVolumes()
+	volumes := s.volumes.(*listedVolumes)
 	remove := func(name string, want int) {
 		t.Helper()
 		w := httptest.NewRecorder()
-		muxOf(channelRoutes(t.Context(), cfg, nil)).ServeHTTP(w, httptest.NewRequest(http.MethodDelete, nodeVolumesPath+"?name="+name, nil))
+		muxOf(channelOf(s)).ServeHTTP(w, httptest.NewRequest(http.MethodDelete, nodeVolumesPath+"?name="+name, nil))
 		if w.Code != want || strings.Contains(w.Body.String(), "box") {
 			t.Errorf("%s: %d %s, want %d", name, w.Code, w.Body, want)
 		}

@@ -24,10 +24,8 @@ type MoveBackend interface {
 	HeldTasks(ctx context.Context, node string) (types.HeldTasks, error)
 }
 
-func moveRoutes(streams context.Context, backend MoveBackend) []router.Route {
-	if backend == nil {
-		return nil
-	}
+// MoveRoutes serves the moves and restores of volumes. They end with streams.
+func MoveRoutes(streams context.Context, backend MoveBackend) []router.Route {
 	s := moveServer{streams, backend}
 	return []router.Route{
 		router.NewPostRoute("/ovnd/volumes/move", s.move),

@@ -101,7 +101,7 @@ func (s volumeServer) removeAsDocker(name string) error {
 
 // endedTasks returns the container IDs of the services' tasks that have ended. They never start again.
 func (f volumeFinder) endedTasks() (ids []string) {
-	for _, c := range (tasksOnly{f.rm.containers}).Containers() {
+	for _, c := range (tasksOnly{f.containers}).Containers() {
 		if c.State.Status == container.StateExited {
 			ids = append(ids, c.ID)
 		}
@@ -177,5 +177,5 @@ func (s volumeServer) tryUnlabel(nodeID string, names []string) error {
 	if len(n.Spec.Labels) == count {
 		return nil
 	}
-	return s.swarm.UpdateNode(n.ID, n.Version.Index, n.Spec)
+	return s.rm.Swarm.UpdateNode(n.ID, n.Version.Index, n.Spec)
 }

@@ -13,7 +13,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -25,7 +24,7 @@ import (
 /* The volumes of all nodes
 
 Docker's calls stay with the node's own volumes, also on a manager: Compose would take another node's volume for its own,
-and delete it at "down -v". Only ovnd's commands use the routes of this file. */
+and delete it at "down -v". Only ovnd's commands use /ovnd/volumes. */
 
 const (
 	// leaderPatience is how long a call about volumes waits for the swarm's store. Without a quorum the node still
@@ -36,14 +35,6 @@ const (
 	// selfNode names this node in a request.
 	selfNode = "self"
 )
-
-func swarmVolumeRoutes(cfg Config, rm *forwarder) []router.Route {
-	if cfg.Volumes == nil || cfg.Containers == nil {
-		return nil
-	}
-	s := newVolumeServer(cfg, rm)
-	return []router.Route{router.NewGetRoute("/ovnd/volumes", s.listAll), router.NewDeleteRoute("/ovnd/volumes", s.removeAny)}
-}
 
 // self returns as much of this node as it knows without a manager.
 func (s volumeServer) self() swarm.Node {

@@ -236,6 +236,3 @@ func (p *Policy) Protected() (list []*Service) {
 func (p *Policy) Unenforced() []string {
 	return slices.Compact(slices.Sorted(slices.Values(p.unenforced)))
 }
-
-// A Source returns the current rules of services.
-type Source interface{ Current() *Policy }

@@ -27,12 +27,6 @@ const (
 	MinAPIVersion = "1.24"
 )
 
-// Routes is a moby router with a fixed list of routes.
-type Routes []router.Route
-
-// Routes implements [router.Router].
-func (r Routes) Routes() []router.Route { return r }
-
 // versionPrefix may stand in front of each route's path.
 const versionPrefix = "/v{version:[0-9.]+}"
 
@@ -42,11 +36,7 @@ const versionPrefix = "/v{version:[0-9.]+}"
 //
 // Compiling the patterns of all routes would delay each start by 25 ms. So the routes that share the first
 // element of their path are compiled with the first request for one of them.
-func NewMux(log *slog.Logger, engineVersion string, routers ...router.Router) http.Handler {
-	var all []router.Route
-	for _, r := range routers {
-		all = append(all, r.Routes()...)
-	}
+func NewMux(log *slog.Logger, engineVersion string, all []router.Route) http.Handler {
 	lazily := func(first string) func() http.Handler {
 		return sync.OnceValue(func() http.Handler {
 			return compile(log, engineVersion, slices.DeleteFunc(slices.Clone(all), func(route router.Route) bool {

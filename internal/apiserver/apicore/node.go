@@ -41,6 +41,14 @@ func DownRoute(down func(), drainDelay func() time.Duration) router.Route {
 	})
 }
 
+// MetricsRoute serves /metrics.
+func MetricsRoute(metrics http.Handler) router.Route {
+	return router.NewGetRoute("/metrics", func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		metrics.ServeHTTP(w, r)
+		return nil
+	})
+}
+
 // PingRoute serves /ovnd/ping.
 func PingRoute(ping func(context.Context, types.PingRequest) (types.PingResponse, error)) router.Route {
 	return router.NewPostRoute("/ovnd/ping", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {

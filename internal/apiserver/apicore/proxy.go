@@ -65,11 +65,8 @@ type proxyAPI struct {
 // still respond.
 type Upgrader func(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error)
 
-// ProxyRoutes serves the calls of backend, unless that is nil. Sessions and streams end with stop.
+// ProxyRoutes serves the calls of backend. Sessions and streams end with stop.
 func ProxyRoutes(stop context.Context, backend ProxyBackend, upgrade Upgrader) []router.Route {
-	if backend == nil {
-		return nil
-	}
 	a := &proxyAPI{backend: backend, stop: stop, upgrade: upgrade}
 	return []router.Route{
 		router.NewPostRoute("/ovnd/proxy", Session(stop, checkProxy, backend.OpenProxy)),

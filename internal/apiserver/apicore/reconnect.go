@@ -11,18 +11,15 @@ import (
 	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
-// ReconnectBackend takes news about the way to the managers.
+// ReconnectBackend changes the address or the HTTP proxy by which the node reaches its managers.
 type ReconnectBackend interface {
 	// Reconnect applies the request, and makes the node try its managers at once. It does not wait
 	// for them. The route has applied Upstream.
 	Reconnect(req types.ReconnectRequest) error
 }
 
-// ReconnectRoutes serves /ovnd/reconnect and /ovnd/upstream, unless b is nil.
+// ReconnectRoutes serves /ovnd/reconnect and /ovnd/upstream.
 func ReconnectRoutes(b ReconnectBackend) []router.Route {
-	if b == nil {
-		return nil
-	}
 	return []router.Route{router.NewPostRoute("/ovnd/reconnect", func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var req types.ReconnectRequest
 		if err := httputils.ReadJSON(r, &req); err != nil {

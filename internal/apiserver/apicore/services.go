@@ -19,11 +19,8 @@ type ServiceBackend interface {
 	OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, ProxySession, error)
 }
 
-// ServiceRoutes serves the calls of backend, unless that is nil. Sessions end with stop.
+// ServiceRoutes serves the calls of backend. Sessions end with stop.
 func ServiceRoutes(stop context.Context, backend ServiceBackend) []router.Route {
-	if backend == nil {
-		return nil
-	}
 	a := serviceAPI{backend}
 	checkReplace := func(req types.ReplaceRequest) error { return checkName(req.Service) }
 	return []router.Route{

@@ -60,7 +60,7 @@ func (r *remoteFaults) survey(ctx context.Context, f *fault.Fault) (survey fault
 	if err := r.connect(ctx); err != nil {
 		return survey, err
 	}
-	req := faultRequest(http.MethodPost, surveyPath)
+	req := faultRequest(http.MethodPost, SurveyPath)
 	remote.SetJSON(req, f.Fault)
 	err = r.call(req, time.Now().Add(fault.Lease), &survey)
 	return survey, err

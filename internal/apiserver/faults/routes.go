@@ -29,9 +29,10 @@ import (
 )
 
 const (
-	// Path is the path of the routes.
-	Path       = "/ovnd/faults"
-	surveyPath = "/ovnd/fault-survey"
+	// Path is the path of the faults, on the node's socket and on the managers' channel.
+	Path = "/ovnd/faults"
+	// SurveyPath is the path by which a manager asks another node about the ends of a fault.
+	SurveyPath = "/ovnd/fault-survey"
 )
 
 // A Backend applies faults to this node's packets.
@@ -60,11 +61,8 @@ type faultAPI struct {
 	sessions sync.Map // *faultSession, by the fault's ID
 }
 
-// Routes returns the routes for users, or none without a backend or containers.
+// Routes returns the routes for users.
 func Routes(backend Backend, containers Containers, networks Networks, rm *remote.Client) []router.Route {
-	if backend == nil || containers == nil {
-		return nil
-	}
 	a := &faultAPI{Client: rm, local: localFaults{backend, containers}, networks: networks}
 	return []router.Route{
 		router.NewPostRoute(Path, apicore.Session(rm.Streams, a.check, a.open)),
@@ -184,42 +182,46 @@ func readFault(r *http.Request, id string) (*fault.Fault, error) {
 	return f, nil
 }
 
-// RoutesForManagers returns the routes by which a manager lends a fault to another node.
-func RoutesForManagers(backend Backend, containers Containers, audit remote.AuditFunc) []router.Route {
-	if backend == nil {
-		return nil
+// A Borrower takes the faults that managers lend to this node.
+type Borrower struct {
+	local localFaults
+	audit remote.AuditFunc
+}
+
+// NewBorrower returns the handlers for the managers' channel.
+func NewBorrower(backend Backend, containers Containers, audit remote.AuditFunc) Borrower {
+	return Borrower{localFaults{backend, containers}, audit}
+}
+
+// Survey answers with what this node knows of the ends of a fault.
+func (b Borrower) Survey(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	f, err := readFault(r, "")
+	if err != nil {
+		return err
 	}
-	local := localFaults{backend, containers}
-	survey := func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-		f, err := readFault(r, "")
-		if err != nil {
-			return err
-		}
-		audit(ctx, "survey", f.From, "fault", f.String())
-		answer, _ := local.survey(ctx, f) // only another node fails
-		return httputils.WriteJSON(w, http.StatusOK, answer)
+	b.audit(ctx, "survey", f.From, "fault", f.String())
+	answer, _ := b.local.survey(ctx, f) // only another node fails
+	return httputils.WriteJSON(w, http.StatusOK, answer)
+}
+
+// Put applies a fault, or renews its lease.
+func (b Borrower) Put(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	f, err := readFault(r, vars["id"])
+	if err != nil {
+		return err
 	}
-	put := func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-		f, err := readFault(r, vars["id"])
-		if err != nil {
-			return err
-		}
-		applied, err := local.put(ctx, f)
-		if err != nil {
-			return cerrdefs.ErrConflict.WithMessage(err.Error())
-		}
-		if applied.New {
-			audit(ctx, "fault", f.From, "fault", f.String())
-		}
-		return httputils.WriteJSON(w, http.StatusOK, applied)
+	applied, err := b.local.put(ctx, f)
+	if err != nil {
+		return cerrdefs.ErrConflict.WithMessage(err.Error())
 	}
-	remove := func(_ context.Context, w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
-		local.remove(vars["id"])
-		return httputils.WriteJSON(w, http.StatusOK, struct{}{})
+	if applied.New {
+		b.audit(ctx, "fault", f.From, "fault", f.String())
 	}
-	return []router.Route{
-		router.NewPostRoute(surveyPath, survey),
-		router.NewPutRoute(Path+"/{id}", put),
-		router.NewDeleteRoute(Path+"/{id}", remove),
-	}
+	return httputils.WriteJSON(w, http.StatusOK, applied)
+}
+
+// Remove ends a fault on this node.
+func (b Borrower) Remove(_ context.Context, w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
+	b.local.remove(vars["id"])
+	return httputils.WriteJSON(w, http.StatusOK, struct{}{})
 }

@@ -39,7 +39,7 @@ type Answer[T any] struct {
 
 // IsManager reports whether this node is a manager that can ask other nodes.
 func (rm *Client) IsManager() bool {
-	return rm.Swarm != nil && rm.Nodes != nil && strings.HasSuffix(rm.Swarm.Status(), "/manager")
+	return rm.Swarm != nil && strings.HasSuffix(rm.Swarm.Status(), "/manager")
 }
 
 // OtherNodes returns the other nodes of the swarm, sorted by host name. Only a manager with a leader knows any.

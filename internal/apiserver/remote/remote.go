@@ -39,6 +39,7 @@ type Swarm interface {
 	GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
 	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
 	GetNode(idOrName string) (swarm.Node, error)
+	UpdateNode(id string, version uint64, spec swarm.NodeSpec) error
 	// Status returns the node's state and role, such as "active/manager".
 	Status() string
 }
@@ -47,7 +48,7 @@ type Swarm interface {
 type Client struct {
 	Streams context.Context // ends when the server must end its streams
 	Swarm   Swarm           // nil on a guest
-	Nodes   Dialer          // nil: all requests stay on this node
+	Nodes   Dialer          // nil on a guest
 }
 
 // An AuditFunc logs a request that this node has got from a manager.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -28,38 +29,35 @@ func (d *daemon) nodeOnly() string {
 // server returns the server of the daemon's socket.
 func (d *daemon) server() apicore.Server {
 	streams, endStreams := context.WithCancel(context.Background())
-	mux := apicore.NewMux(d.cfg.Log, d.cfg.Version,
-		apicore.Routes{
+	mux := apicore.NewMux(d.cfg.Log, d.cfg.Version, d.routes(streams))
+	return apicore.Server{Handler: http.MaxBytesHandler(mux, apicore.MaxBody), EndStreams: endStreams, Grace: apicore.Grace, Log: d.cfg.Log}
+}
+
+// routes returns all routes of the daemon's socket, in the order in which they are tried.
+func (d *daemon) routes(streams context.Context) []router.Route {
+	return slices.Concat(
+		[]router.Route{
 			router.NewGetRoute("/_ping", ping),
 			router.NewHeadRoute("/_ping", ping),
 			router.NewPostRoute("/swarm/leave", d.leave),
-			router.NewGetRoute("/metrics", d.metrics()),
+			apicore.MetricsRoute(metrics.NewHandler(d.counters, metrics.Build{Version: d.cfg.Version, Commit: d.cfg.Commit})),
 			apicore.StatusRoute(func(context.Context) (types.Status, error) { return d.status(), nil }),
 			apicore.DownRoute(func() { d.stop(errStopped) }, nil),
 			apicore.PingRoute(d.backend.Ping),
 			apicore.CheckRoute(d.backend.Check),
 		},
-		apicore.Routes(apicore.ProxyRoutes(streams, d.backend, apicore.Upgrade)),
-		apicore.Routes(apicore.ServiceRoutes(streams, d.backend)),
-		apicore.Routes(apicore.ReconnectRoutes(d.backend)),
+		apicore.ProxyRoutes(streams, d.backend, apicore.Upgrade),
+		apicore.ServiceRoutes(streams, d.backend),
+		apicore.ReconnectRoutes(d.backend),
 		refusals("/{path:ovnd/(?:attach|release|capture|counters|networks/.*)}", d.nodeOnly()),
 		refusals("/{path:.*}", NoManagement),
 	)
-	return apicore.Server{Handler: http.MaxBytesHandler(mux, apicore.MaxBody), EndStreams: endStreams, Grace: apicore.Grace, Log: d.cfg.Log}
 }
 
 // ping lets Docker's clients go on to the call whose answer explains.
 func ping(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	_, _ = io.WriteString(w, "OK") // it fails if the client has disconnected
 	return nil
-}
-
-func (d *daemon) metrics() func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
-	handler := metrics.NewHandler(d.counters, metrics.Build{Version: d.cfg.Version, Commit: d.cfg.Commit})
-	return func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-		handler.ServeHTTP(w, r)
-		return nil
-	}
 }
 
 // leave ends the guest's access, forgets its identity, and stops the daemon.
@@ -71,7 +69,7 @@ func (d *daemon) leave(context.Context, http.ResponseWriter, *http.Request, map[
 }
 
 // refusals answer all methods at a path with one sentence.
-func refusals(path, sentence string) (list apicore.Routes) {
+func refusals(path, sentence string) (list []router.Route) {
 	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete} {
 		list = append(list, router.NewRoute(method, path, func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
 			return cerrdefs.ErrNotImplemented.WithMessage(sentence)
