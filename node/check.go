@@ -106,8 +106,8 @@ func (b guestCheckBackend) Trace(ctx context.Context, id string, req types.Check
 // explain asks the manager about the guest's own address: rules treat all addresses of a guest alike.
 func (b guestCheckBackend) explain(ctx context.Context, networkID string, protocol uint8, _ netip.Addr, to netip.AddrPort) string {
 	host, err := b.guest.programs.Source().Endpoint.Networks.Host(ctx, networkID) // fails for the machine's own networks
-	if e, ok := host.(endpoint.Explainer); ok && err == nil {
-		return e.Explain(ctx, protocol, to)
+	if err != nil {
+		return ""
 	}
-	return ""
+	return host.Explain(ctx, protocol, to)
 }

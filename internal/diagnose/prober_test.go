@@ -17,6 +17,8 @@ import (
 
 type noNetworks struct{ endpoint.Networks }
 
+func (noNetworks) IsDefault() bool { return false }
+
 func (noNetworks) Snapshots(context.Context) ([]*directory.Snapshot, error) { return nil, nil }
 
 // sandboxSource returns a source on no network. Every name has n addresses, and every dial fails with err.

@@ -32,7 +32,7 @@ func (n networks) Host(ctx context.Context, networkID string) (endpoint.Host, er
 
 func (n networks) Attach(ctx context.Context) error { return n.selection().Attach(ctx) }
 
-// IsDefault implements [endpoint.Defaulter].
+// IsDefault implements [endpoint.Networks].
 func (n networks) IsDefault() bool { return n.selection().IsDefault() }
 
 // Close does nothing: all sessions share the guest's addresses.

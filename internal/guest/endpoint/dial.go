@@ -27,8 +27,8 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 		return nil, net.UnknownNetworkError(network)
 	}
 	observe := func(c net.Conn, err error) (net.Conn, error) {
-		if o, ok := e.Networks.(Observer); ok {
-			c = o.DialedOutside(ctx, network, name, port, c, err)
+		if e.DialedOutside != nil {
+			c = e.DialedOutside(ctx, network, name, port, c, err)
 		}
 		return c, err
 	}

@@ -30,6 +30,8 @@ type Host interface {
 	// Ping sends one echo request of size bytes, IP header included, and returns the time until the
 	// answer. It returns syscall.ETIMEDOUT at the deadline of ctx.
 	Ping(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
+	// Explain names the rule that refuses flows to an address, or returns "". protocol is the number in the IP header.
+	Explain(ctx context.Context, protocol uint8, to netip.AddrPort) string
 }
 
 // Networks are the networks that one program may use.
@@ -39,19 +41,8 @@ type Networks interface {
 	Snapshots(ctx context.Context) ([]*directory.Snapshot, error)
 	// Host returns the address to dial from on one of them. It attaches if necessary.
 	Host(ctx context.Context, networkID string) (Host, error)
-}
-
-// A Defaulter is a [Networks] that may be all those of a guest: see [resolver.Scope.IsDefault].
-type Defaulter interface {
-	// IsDefault reports whether the user has named no networks.
+	// IsDefault reports whether they are all networks of a guest whose user has named none: see [resolver.Scope.IsDefault].
 	IsDefault() bool
-}
-
-// An Observer is a [Networks] that wants to know about the dials that reach no [Host]: dials to the outside, and dials
-// whose name does not resolve.
-type Observer interface {
-	// DialedOutside gets the results of a dial, and returns the connection to use.
-	DialedOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn
 }
 
 // An Egress returns the address that the machine dials for a destination outside of the networks, and false if the
@@ -70,6 +61,9 @@ type Endpoint struct {
 	// Warn is called for each lookup of a name that exists on several networks, or whose outside address is in a network's
 	// subnet. It may be nil, and must not block.
 	Warn func(text string)
+	// DialedOutside gets the results of each dial that reaches no [Host]: a dial to the outside, or one whose name does not
+	// resolve. It returns the connection to use, and may be nil.
+	DialedOutside func(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn
 	// DialTimeout limits a dial from the time when the addresses are known. With 0, only the host's own timeout applies.
 	DialTimeout time.Duration
 }
@@ -100,8 +94,7 @@ func (e *Endpoint) resolverScope(s scope) resolver.Scope {
 	for i, snap := range s {
 		ids[i] = snap.ID
 	}
-	d, ok := e.Networks.(Defaulter)
-	return resolver.Scope{Networks: ids, IsDefault: ok && d.IsDefault()}
+	return resolver.Scope{Networks: ids, IsDefault: e.Networks.IsDefault()}
 }
 
 // young reports whether a network was joined so recently that it may not know all names.

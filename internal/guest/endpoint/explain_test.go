@@ -50,6 +50,8 @@ func (n fixedNetworks) Snapshots(context.Context) ([]*directory.Snapshot, error)
 	return []*directory.Snapshot{n.snap}, nil
 }
 
+func (fixedNetworks) IsDefault() bool { return false }
+
 func TestDialNamesTheOverlap(t *testing.T) {
 	var warning string
 	e := &Endpoint{

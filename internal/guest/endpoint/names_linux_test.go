@@ -3,6 +3,7 @@ package endpoint_test
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
@@ -25,6 +26,13 @@ func (n fastNetworks) Host(_ context.Context, id string) (endpoint.Host, error) 
 	return n.hosts[id], nil
 }
 
+func (fastNetworks) IsDefault() bool { return false }
+
+// A fastHost is a host without rules.
+type fastHost struct{ *netstack.Host }
+
+func (fastHost) Explain(context.Context, uint8, netip.AddrPort) string { return "" }
+
 func TestNamesWithFastPath(t *testing.T) {
 	t.Parallel()
 	w := namedWorld(t)
@@ -34,7 +42,7 @@ func TestNamesWithFastPath(t *testing.T) {
 		host := must(netstack.NewHost(netstack.HostConfig{Addr: p.Addr(), MTU: mtu, Send: p.Send}))
 		p.SetDeliver(host.Deliver)
 		go host.Run(t.Context())
-		networks.hosts[id] = host
+		networks.hosts[id] = fastHost{host}
 
 		p = w.attach(id)
 		balancer := must(netstack.NewBalancer(netstack.BalancerConfig{Name: id, Addr: p.Addr(), MTU: mtu, Send: p.Send, Log: slog.New(slog.DiscardHandler)}))

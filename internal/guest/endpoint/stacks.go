@@ -39,6 +39,7 @@ type Port interface {
 	Send(frames [][]byte)
 	SetDeliver(deliver func(frame []byte, packets int))
 	Announce(ctx context.Context, names ...string) error
+	Explain(ctx context.Context, protocol uint8, to netip.AddrPort) string
 	Done() <-chan struct{}
 	Err() error
 	Close()
@@ -158,7 +159,7 @@ func (n Selection) Snapshots(ctx context.Context) ([]*directory.Snapshot, error)
 	return n.stacks.link.Networks(ctx, n.terms)
 }
 
-// IsDefault implements [Defaulter].
+// IsDefault implements [Networks].
 func (n Selection) IsDefault() bool { return len(n.terms) == 0 }
 
 // Host implements [Networks]. All selections share one address on each network.

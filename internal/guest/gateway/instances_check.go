@@ -48,6 +48,8 @@ func (n instanceNetworks) Snapshots(context.Context) ([]*directory.Snapshot, err
 	return snaps, nil
 }
 
+func (instanceNetworks) IsDefault() bool { return false }
+
 func (n instanceNetworks) Host(_ context.Context, networkID string) (hosts.Host, error) {
 	for _, h := range n {
 		if h.proxy.network.ID == networkID {
@@ -57,13 +59,11 @@ func (n instanceNetworks) Host(_ context.Context, networkID string) (hosts.Host,
 	return nil, errNetworkGone
 }
 
-// An instanceHost is an instance's proxy on one network. It implements [hosts.Host] and [hosts.Explainer].
+// An instanceHost is an instance's proxy on one network. It implements [hosts.Host].
 type instanceHost struct {
 	instance *Replacement
 	proxy    *proxy
 }
-
-var _ hosts.Explainer = instanceHost{}
 
 func (h instanceHost) snapshot() *directory.Snapshot {
 	return h.instance.g.cfg.Store.Load(h.proxy.network.ID)

@@ -85,9 +85,6 @@ func (p *Proxies) replace(ctx context.Context, service string, program *sessions
 		return sessions.Exposure{}, err
 	}
 	e := sessions.Exposure{Networks: []string{}, Active: func() int { return 0 }}
-	if counter, ok := replacement.(interface{ Active() int }); ok {
-		e.Active = counter.Active
-	}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
 		if !snap.Ingress && p.endpoints.overlay.HasServiceName(snap.ID, service) {
 			e.Networks = append(e.Networks, snap.Name)

@@ -72,13 +72,19 @@ func (n hostNetworks) Host(ctx context.Context, networkID string) (endpoint.Host
 	return nil, cmp.Or(err, errChanging)
 }
 
-// taskNetworks returns the networks of the task without TUN that has this user name, or nil.
-func (p *Proxies) taskNetworks(user string) endpoint.Networks {
+// IsDefault implements [endpoint.Networks].
+func (hostNetworks) IsDefault() bool { return false }
+
+// userEndpoint returns the endpoint of the task without TUN that has this user name, or nil. The flow log has a task's
+// connections to the outside, but not those of the node's user.
+func (p *Proxies) userEndpoint(user string) *endpoint.Endpoint {
 	list := p.TaskHosts(user)
 	if list == nil {
 		return nil
 	}
-	return taskNetworks{p.networksOf(list), list}
+	e := p.TaskEndpoint(list)
+	e.DialedOutside = list.logOutside
+	return e
 }
 
 // TaskEndpoint returns an endpoint that connects as the proxy does for a task without TUN.
@@ -96,16 +102,9 @@ func (p *Proxies) networksOf(list HostsFunc) hostNetworks {
 	}}
 }
 
-// taskNetworks are the networks of a task without TUN. The flow log has a task's connections to the outside, but
-// not those of the node's user.
-type taskNetworks struct {
-	hostNetworks
-	list HostsFunc
-}
-
-// DialedOutside implements [endpoint.Observer].
-func (n taskNetworks) DialedOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn {
-	hosts, _ := n.list(ctx)
+// logOutside adds a task's dial to the flow log. It implements [endpoint.Endpoint.DialedOutside].
+func (list HostsFunc) logOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn {
+	hosts, _ := list(ctx)
 	if len(hosts) == 0 { // the task has ended
 		return c
 	}

@@ -64,7 +64,7 @@ func (p *Proxies) pingNetworks(ctx context.Context, m *overlay.Membership, req t
 	}
 	for _, snap := range o.Store.Networks() {
 		if b := m.BalancerOf(snap.ID); b != nil && refersTo(term, snap.ID, snap.Name) {
-			return p.networkOfHost(snap.ID, b), p.endpoints.keep(snap.ID)
+			return p.networkOfHost(snap.ID, balancerHost{b}), p.endpoints.keep(snap.ID)
 		}
 	}
 	if own, found := o.Local.Find(term); found {
@@ -81,7 +81,7 @@ func (p *Proxies) pingNetworks(ctx context.Context, m *overlay.Membership, req t
 			return nil, err
 		}
 		if b := p.awaitBalancer(ctx, m, list[0].networkID); b != nil {
-			list[0].host = b
+			list[0].host = balancerHost{b}
 		}
 		return list, nil
 	})
@@ -203,3 +203,9 @@ func handshake(ctx context.Context, to netip.AddrPort) time.Duration {
 	_ = c.Close() // nothing was written
 	return took
 }
+
+// A balancerHost pings from a network's load balancer. It implements [endpoint.Host].
+type balancerHost struct{ *overlay.Balancer }
+
+// Explain names no rule, because the pings of a load balancer pass the rules of services.
+func (balancerHost) Explain(context.Context, uint8, netip.AddrPort) string { return "" }

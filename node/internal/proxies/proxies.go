@@ -67,7 +67,7 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 		}
 	}
 	p.hub = sessions.New(sessions.Config{
-		Secret: p.Secret, Log: p.log, OtherUser: p.taskNetworks, Names: o.Names, Egress: p.egress, Expose: p.expose, Drops: p.drops,
+		Secret: p.Secret, Log: p.log, OtherUser: p.userEndpoint, Names: o.Names, Egress: p.egress, Expose: p.expose, Drops: p.drops,
 		Networks: func(terms []string) sessions.Networks { return p.shared(terms) },
 	})
 	p.hub.SetAllUsers(cfg.Sidecar.AllUsers)
@@ -167,8 +167,12 @@ func (p *Proxies) Connect(ctx context.Context, req types.ConnectRequest) (apicor
 func (p *Proxies) ProxyEnv() (types.ProxyEnv, error) { return p.hub.ProxyEnv() }
 
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
-// serves it until ctx ends.
+// serves it until ctx ends. If the user has named no network, the proxy is attached only while it is in use,
+// because its address would prevent the removal of a network that the user did not name.
 func (p *Proxies) OpenOwn(addr string, networks []string) (serve func(ctx context.Context), err error) {
+	if len(networks) == 0 {
+		return p.hub.OpenOwnOnDemand(addr, p.shared(nil))
+	}
 	return p.hub.OpenOwn(addr, networks)
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
-// of its networks. It replaces an endpoint that was lost. It implements sessions.Networks.
+// of its networks. It replaces an endpoint that was lost. It implements sessions.ReleasableNetworks.
 type sharedHosts struct {
 	hostNetworks
 	endpoints *nodeEndpoints

@@ -162,6 +162,8 @@ func (n sandboxNetworks) Snapshots(context.Context) ([]*directory.Snapshot, erro
 	return snaps, nil
 }
 
+func (sandboxNetworks) IsDefault() bool { return false }
+
 func (n sandboxNetworks) Host(_ context.Context, networkID string) (endpoint.Host, error) {
 	for _, h := range n.hosts {
 		if h.networkID == networkID {
@@ -171,7 +173,7 @@ func (n sandboxNetworks) Host(_ context.Context, networkID string) (endpoint.Hos
 	return nil, overlay.ErrNotConnected
 }
 
-// A sandboxHost is an interface of a sandbox. It implements [endpoint.Host] and [endpoint.Explainer].
+// A sandboxHost is an interface of a sandbox. It implements [endpoint.Host].
 type sandboxHost struct {
 	task      *Task
 	networkID string

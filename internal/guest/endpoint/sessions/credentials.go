@@ -32,8 +32,8 @@ func (h *Hub) Authenticate(own proxy.Dialer) func(user, password string) proxy.D
 		case h.cfg.OtherUser == nil:
 			return nil
 		}
-		if networks := h.cfg.OtherUser(user); networks != nil {
-			return h.dialer(networks)
+		if e := h.cfg.OtherUser(user); e != nil {
+			return dialer{e}
 		}
 		return nil
 	}

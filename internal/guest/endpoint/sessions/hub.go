@@ -43,8 +43,8 @@ type Config struct {
 	Secret string
 	// Networks returns the networks that a user has named, or the default networks if terms is empty.
 	Networks func(terms []string) Networks
-	// OtherUser returns the networks of a proxy user other than "ovnd", or nil. It is optional.
-	OtherUser func(user string) endpoint.Networks
+	// OtherUser returns the endpoint of a proxy user other than "ovnd", or nil. It is optional.
+	OtherUser func(user string) *endpoint.Endpoint
 	// Names and Egress are as in [endpoint.Endpoint].
 	Names  *resolver.Server
 	Egress endpoint.Egress

@@ -20,8 +20,9 @@ const (
 	idleInterval = 5 * time.Second
 )
 
-// A releaser is [Networks] that can give up their addresses until they are needed again.
-type releaser interface {
+// ReleasableNetworks can give up their addresses until they are needed again.
+type ReleasableNetworks interface {
+	Networks
 	// Used reports whether the addresses were needed since the last call.
 	Used() bool
 	Release()
@@ -41,15 +42,23 @@ func (h *Hub) ProxyEnv() (types.ProxyEnv, error) {
 func (h *Hub) SetAllUsers(all bool) { h.allUsers = all }
 
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
-// serves it until ctx ends.
-//
-// The proxy's networks may be created later. If the user has named no network, a member's proxy is attached only while it is in use,
-// because its address would prevent the removal of a network that the user did not name. A guest's addresses never prevent a removal.
+// serves it until ctx ends. The proxy's networks may be created later.
 func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Context), err error) {
+	networks := h.cfg.Networks(terms)
+	return h.openOwn(addr, networks, func(ctx context.Context, _ *Session) { h.attachOwn(ctx, networks) })
+}
+
+// OpenOwnOnDemand is like [Hub.OpenOwn], but the proxy is attached to its networks only while it is in use.
+func (h *Hub) OpenOwnOnDemand(addr string, networks ReleasableNetworks) (serve func(ctx context.Context), err error) {
+	return h.openOwn(addr, networks, func(ctx context.Context, s *Session) { releaseIdle(ctx, s, networks) })
+}
+
+// openOwn opens the proxy. The returned function calls maintain, which manages the proxy's addresses.
+func (h *Hub) openOwn(addr string, networks Networks, maintain func(context.Context, *Session)) (func(context.Context), error) {
 	if addr == "" {
+		networks.Close()
 		return func(context.Context) {}, nil
 	}
-	networks := h.cfg.Networks(terms)
 	s, err := h.serveProxy(networks, addr, h.allUsers, nil)
 	if err != nil {
 		return nil, fmt.Errorf("--proxy: %w", err)
@@ -58,11 +67,7 @@ func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Conte
 	return func(ctx context.Context) {
 		defer s.Close()
 		defer h.setOwn(nil)
-		if r, ok := networks.(releaser); ok && len(terms) == 0 {
-			releaseIdle(ctx, s, r)
-		} else {
-			h.attachOwn(ctx, networks)
-		}
+		maintain(ctx, s)
 		select {
 		case <-ctx.Done():
 		case <-s.done:
@@ -77,7 +82,7 @@ func (h *Hub) setOwn(s *Session) {
 }
 
 // releaseIdle releases a proxy's addresses whenever it has had no connection for a while.
-func releaseIdle(ctx context.Context, s *Session, networks releaser) {
+func releaseIdle(ctx context.Context, s *Session, networks ReleasableNetworks) {
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
 	for idle := true; ; {

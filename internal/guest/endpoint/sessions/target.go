@@ -81,6 +81,9 @@ type oneNetwork struct {
 	name string
 }
 
+// IsDefault implements [endpoint.Networks].
+func (oneNetwork) IsDefault() bool { return false }
+
 // Snapshots implements [endpoint.Networks].
 func (n oneNetwork) Snapshots(ctx context.Context) ([]*directory.Snapshot, error) {
 	all, err := n.Networks.Snapshots(ctx)

@@ -28,6 +28,7 @@ func (n emptyNetwork) Snapshots(context.Context) ([]*directory.Snapshot, error) 
 func (emptyNetwork) Host(context.Context, string) (endpoint.Host, error) { return nil, net.ErrClosed }
 func (emptyNetwork) Attach(context.Context) error                        { return nil }
 func (emptyNetwork) Names() []string                                     { return nil }
+func (emptyNetwork) IsDefault() bool                                     { return false }
 func (emptyNetwork) Close()                                              {}
 
 // companyProxy answers each request with its line and password. After CONNECT it speaks first.
