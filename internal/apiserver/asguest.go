@@ -30,17 +30,20 @@ func (g GuestState) Status() string {
 var managerPaths = []string{
 	"/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs",
 	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances",
-	"/ovnd/backup", "/ovnd/handover", faults.Path, "/ovnd/stack", "/ovnd/keys",
+	"/ovnd/backup", "/ovnd/handover", faults.Path, "/ovnd/stack",
 }
 
 // GuestSwarmRoutes answers a guest's calls that manage the swarm. /swarm/leave calls leave, and all others fail with
 // the text refusal.
 func GuestSwarmRoutes(leave func() error, refusal string) []router.Route {
-	list := []router.Route{router.NewPostRoute("/swarm/leave", func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
-		return leave()
-	})}
+	serveLeave := func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error { return leave() }
 	refuse := func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
 		return cerrdefs.ErrUnavailable.WithMessage(refusal) // a worker's status
+	}
+	list := []router.Route{
+		router.NewPostRoute("/swarm/leave", serveLeave),
+		router.NewGetRoute("/ovnd/keys", refuse),
+		router.NewPostRoute("/ovnd/keys/replace", refuse),
 	}
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
 		for _, path := range managerPaths {

@@ -153,8 +153,8 @@ func (s *Server) Run(ctx context.Context, ln Listener, routes []router.Route, do
 	})
 }
 
-func (s *Server) serve(ctx context.Context, ln net.Listener, h http.Handler, withConn func(context.Context, net.Conn) context.Context) error {
-	return apicore.Server{Handler: h, ConnContext: withConn, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
+func (s *Server) serve(ctx context.Context, ln net.Listener, h http.Handler, onConn func(context.Context, net.Conn) context.Context) error {
+	return apicore.Server{Handler: h, ConnContext: onConn, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }
 
 // sendFiles sends an archive that write writes.
