@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/moby/swarmkit/v2/manager"
-	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/unexported"
@@ -50,24 +48,6 @@ func TestTasksOutliveTheirNetwork(t *testing.T) {
 	must(unexported.Read(&remembered, a.NetworkAllocator, "tasks"))
 	if len(remembered)+len(a.book.tasks) > 0 || len(a.book.networks) != 1 {
 		t.Errorf("left are the tasks %v and %v, and %d networks", remembered, a.book.tasks, len(a.book.networks))
-	}
-}
-
-func TestForgetVotes(t *testing.T) {
-	m := new(manager.Manager)
-	f, err := fieldsOf(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	forgetVotes(m) // it does not lead
-	*f.allocator = swarmalloc.New(nil, nil)
-	b, err := ballotOf(*f.allocator)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.votes["task"] = []string{"network"}
-	if forgetVotes(m); len(b.votes) > 0 {
-		t.Errorf("the votes are %v", b.votes)
 	}
 }
 

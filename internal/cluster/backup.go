@@ -175,7 +175,7 @@ func (d *stateDir) writeRaft(dek []byte, self *swarmapi.RaftMember, s *swarmapi.
 	if err != nil {
 		return err
 	}
-	replaceGlobals() // the size of the log's segments
+	installHooks() // the size of the log's segments
 	log := &storage.EncryptedRaftLogger{StateDir: d.file("raft"), EncryptionKey: dek}
 	if err := log.BootstrapNew(metadata); err != nil {
 		return err

@@ -19,10 +19,10 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	"github.com/moby/swarmkit/v2/agent/secrets"
 	"github.com/moby/swarmkit/v2/api/genericresource"
-	"github.com/moby/swarmkit/v2/manager"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -35,8 +35,7 @@ const (
 	joinTimeout = 20 * time.Second
 	// restoreTimeout is how long a restarted node waits for a manager. Then it is ready
 	// without one, because its sandboxes need it.
-	restoreTimeout    = 2 * time.Second
-	certRetryInterval = 200 * time.Millisecond
+	restoreTimeout = 2 * time.Second
 	// stopTimeout limits a graceful stop of the SwarmKit node.
 	stopTimeout = 15 * time.Second
 
@@ -265,7 +264,7 @@ func New(cfg Config) (*Cluster, error) {
 	if _, err := genericresource.Parse(cfg.Resources); err != nil {
 		return nil, fmt.Errorf("--node-generic-resource: %w", err)
 	}
-	if _, err := fieldsOf(new(manager.Manager)); err != nil {
+	if err := swarmkithooks.Check(); err != nil {
 		return nil, err
 	}
 	if !inProcess.CompareAndSwap(false, true) {
@@ -289,7 +288,7 @@ func newCluster(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	replaceGlobals()
+	installHooks()
 	if err := state.repair(cfg.Log); err != nil {
 		state.close()
 		return nil, err

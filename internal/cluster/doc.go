@@ -31,7 +31,7 @@
 // A manager checks a service (package spec), makes tasks of it, allocates their
 // addresses (addresses.go) and assigns each to a node. There the executor translates
 // it to a [model.Task], and a controller (controller.go) runs it through the TaskRunner. Its
-// output returns through a manager's log broker (logs.go). Package internal/volumes
+// output returns through a manager's log broker (logs.go). Package volumes
 // keeps a task on the node that has its volumes.
 //
 // SwarmKit and libnetwork keep process-wide state (the VXLAN port, logrus,
@@ -45,7 +45,7 @@
 // These files give their reasons: heartbeat.go, authority.go, raftlog.go, raftstart.go, raftmembers.go,
 // keyfiles.go, autolock_change.go, addresses.go,
 // fixedaddrs.go, slots.go, keys.go, streams.go, forwarding.go, leases.go, failover.go, raftbulk.go, resolver.go,
-// session_retry.go, resume.go, globals.go, manager_unsafe.go and raft_unsafe.go.
+// session_retry.go, resume.go and globals.go. Package swarmkithooks has all places that reach into SwarmKit.
 // The heartbeat of several nodes is 6 s, not 5 s,
 // so a node that is back within ten seconds keeps its tasks. As in Docker, a node that has left
 // its swarm stays outside after an upgrade or a reboot.

@@ -39,7 +39,7 @@ func serveDispatcher(t *testing.T, d swarmapi.DispatcherServer) *grpc.ClientConn
 }
 
 func TestRequestIsForwardedOnce(t *testing.T) {
-	replaceGlobals()
+	installHooks()
 	const arrived = codes.Unimplemented
 	conn := serveDispatcher(t, &swarmapi.UnimplementedDispatcherServer{})
 	for i, want := range []codes.Code{arrived, codes.Unavailable} {

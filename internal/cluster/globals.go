@@ -2,51 +2,36 @@ package cluster
 
 import (
 	"context"
-	"io"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	prometheus "github.com/grpc-ecosystem/go-grpc-prometheus"
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/moby/swarmkit/v2/ca"
 	"github.com/moby/swarmkit/v2/ca/keyutils"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/tcp/liveness"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 )
 
 // active is the Cluster of this process, for the global hooks.
 var active atomic.Pointer[Cluster]
 
-// replaceGlobals changes the variables of other libraries by which this package adapts SwarmKit, which
-// has no options for that. The libraries read them without a lock, so it runs once, before SwarmKit
-// does. The hooks pass the connections of others to their predecessors.
-var replaceGlobals = sync.OnceFunc(func() {
-	wal.SegmentSizeBytes = walSegment
-	// SwarmKit makes five attempts to get its first certificate, whatever the answer.
-	// Its default interval of two seconds is too long for a user with a wrong token. If
-	// the manager is absent, the runner retries anyway.
-	ca.GetCertRetryInterval = certRetryInterval
-	// A renewal makes five attempts too. SwarmKit would pause for up to an hour before the next one.
-	renewals := &ca.RenewTLSExponentialBackoff
-	renewals.Base, renewals.Factor, renewals.Max = liveness.MinPause, liveness.MaxPause, liveness.Timeout
-	dispatcherRPCTimeout = math.MaxInt64 // see retrySessions
-	keyutils.Default = keyFormatter{keyutils.Default}
-	resolver.Register(managerResolver{resolver.Get("passthrough")})
-	// All of SwarmKit's client connections use these interceptors.
-	calls := interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(interceptReports(prometheus.UnaryClientInterceptor))))
-	prometheus.UnaryClientInterceptor = forwardCallsOnce(repeatReads(limitHeartbeats(calls)))
-	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
-	// And its servers use these.
-	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(interceptScaling(prometheus.UnaryServerInterceptor))))
-	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(interceptOldNodes(noteSenders(interceptLogListeners(interceptAssignments(prometheus.StreamServerInterceptor))))))
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
+// installHooks adapts SwarmKit, once for the process and before SwarmKit runs. The hooks pass the connections of other
+// users of gRPC on unchanged.
+var installHooks = sync.OnceFunc(func() {
+	swarmkithooks.SetDefaults()
+	swarmkithooks.DisableAgentTimeout() // see retrySessions
+	swarmkithooks.WrapKeyFormatter(func(next keyutils.Formatter) keyutils.Formatter { return keyFormatter{next} })
+	swarmkithooks.WrapResolver(func(next resolver.Builder) resolver.Builder { return managerResolver{next} })
+	swarmkithooks.InterceptClientCalls(
+		forwardCallsOnce, repeatReads, limitHeartbeats, interceptOwnHeartbeats, interceptHealth, interceptOwnJoin, interceptReports)
+	swarmkithooks.InterceptClientStreams(forwardStreamsOnce, interceptSession, retrySessions, sendBulkAside, interceptLogStreams)
+	swarmkithooks.InterceptServerCalls(interceptHeartbeats, interceptJoins, interceptKeyFileChecks, interceptScaling)
+	swarmkithooks.InterceptServerStreams(
+		interceptElection, interceptRemoved, interceptOldNodes, noteSenders, interceptLogListeners, interceptAssignments)
+	swarmkithooks.RouteGRPCErrors(grpcLog{})
 })
 
 // interceptSession reports each new session of the agent, which SwarmKit does not. The agent asks for

@@ -12,6 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/backend"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A request tells a child to do Op.
@@ -142,4 +145,22 @@ func (req *request) do(ctx context.Context, c *Cluster) (any, error) {
 		return nil, c.Leave(ctx, req.Force)
 	}
 	return req.doService(ctx, c)
+}
+
+// usesPreVote answers the request "prevote" in a child.
+func usesPreVote(c *Cluster) (uses bool, err error) {
+	r, _ := c.current()
+	if m := r.snapshot().raft; m != nil {
+		err = swarmkithooks.WithPreVote(m.node, func(enabled *bool) { uses = *enabled })
+	}
+	return uses, err
+}
+
+// awaitPreVote waits until the node's running manager has PreVote.
+func (c *child) awaitPreVote() {
+	c.t.Helper()
+	eventually.True(c.t, c.name+" uses PreVote", func() (uses bool) {
+		c.must(request{Op: "prevote"}, &uses)
+		return uses
+	})
 }

@@ -11,8 +11,11 @@ import (
 	"sync/atomic"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager"
+	"github.com/moby/swarmkit/v2/manager/state/raft"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
@@ -235,4 +238,23 @@ func labelFilters(terms []string) map[string]string {
 		m[k] = v
 	}
 	return m
+}
+
+// manager returns the local manager, or nil.
+func (l *localNode) manager() *manager.Manager {
+	r, _ := l.current()
+	st := r.snapshot()
+	if st.node == nil || st.conn == nil {
+		return nil
+	}
+	return st.node.Manager()
+}
+
+// raftNode returns the raft node of the local manager, or nil.
+func (l *localNode) raftNode() *raft.Node {
+	m := l.manager()
+	if m == nil {
+		return nil
+	}
+	return swarmkithooks.RaftNode(m)
 }

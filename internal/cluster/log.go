@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 	"golang.org/x/time/rate"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/cluster/volumes"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
@@ -19,15 +19,11 @@ import (
 // is global, so the latest Cluster gets all entries. It calls sessionFailed when the
 // agent cannot open a session.
 func routeLogs(log *slog.Logger, sessionFailed func(error)) {
-	std := logrus.StandardLogger()
-	std.SetOutput(io.Discard)
-	std.SetLevel(logrus.WarnLevel)
+	level := logrus.WarnLevel
 	if log.Enabled(context.Background(), slog.LevelDebug) {
-		std.SetLevel(logrus.DebugLevel)
+		level = logrus.DebugLevel
 	}
-	hooks := make(logrus.LevelHooks)
-	hooks.Add(logHook{log.Handler(), sessionFailed, rate.NewLimiter(rate.Every(sendFailureInterval), 1)})
-	std.ReplaceHooks(hooks)
+	swarmkithooks.RouteLogs(level, logHook{log.Handler(), sessionFailed, rate.NewLimiter(rate.Every(sendFailureInterval), 1)})
 }
 
 // grpcLog passes gRPC's errors to the active Cluster's log, at debug level: gRPC logs each refused

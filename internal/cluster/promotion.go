@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 )
 
 /* A promotion that overtakes a demotion
@@ -91,7 +92,7 @@ func (r *runner) isPromoted(ctx context.Context) bool {
 
 // getNodeFrom reads a node from the manager at addr. It needs a manager's credentials.
 func getNodeFrom(ctx context.Context, addr string, cred crypto.Credentials, nodeID string) (*swarmapi.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, dispatcherTimeout)
+	ctx, cancel := context.WithTimeout(ctx, swarmkithooks.AgentTimeout)
 	defer cancel()
 	conn, err := dialWith(cred, addr)
 	if err != nil {

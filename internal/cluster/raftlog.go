@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/wakeup"
@@ -122,7 +123,7 @@ func (l *localNode) RaftError() error {
 func (d *stateDir) holdSegment() {
 	if d.has(walDir) && !atomicfile.IsTemporary(d.path) {
 		_ = os.Remove(d.file(walDir + "/1.tmp")) // etcd's other name for it, after a crash
-		reserve.Hold(d.file(walDir+"/0.tmp"), walSegment)
+		reserve.Hold(d.file(walDir+"/0.tmp"), swarmkithooks.WALSegment)
 	}
 }
 

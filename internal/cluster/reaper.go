@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/cluster/volumes"
 	"github.com/ovnd/ovnd/internal/wakeup"
 )
@@ -55,8 +56,8 @@ func (r *reaper) run(ctx context.Context) {
 			continue
 		}
 		if m := r.manager(); m != nil {
-			forgetVotes(m)
-			stopKeyManager(m)
+			swarmkithooks.ForgetVotes(m)
+			swarmkithooks.StopKeyManager(m)
 		}
 		if node := r.raftNode(); node == nil || !node.IsLeader() {
 			keys = keyRotator{}

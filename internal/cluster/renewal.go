@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/remotes"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/tcp/clienthello"
 	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
@@ -253,7 +254,7 @@ func (l *localNode) renewWith(ctx context.Context, addr string, temporary *tls.C
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	_, _, err = root.RequestAndSaveNewCertificates(ctx, l.state.nodeKeys(), ca.CertificateRequestConfig{
-		ConnBroker: connectionbroker.New(remotes.NewRemotes(swarmapi.Peer{Addr: addr})), Credentials: creds, RetryInterval: certRetryInterval,
+		ConnBroker: connectionbroker.New(remotes.NewRemotes(swarmapi.Peer{Addr: addr})), Credentials: creds, RetryInterval: swarmkithooks.CertRetryInterval,
 	})
 	return err
 }

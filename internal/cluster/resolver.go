@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 )
 
@@ -27,7 +28,7 @@ func (r managerResolver) Build(target resolver.Target, cc resolver.ClientConn, o
 	if c == nil || !c.dialsManager(target.Endpoint(), opts) {
 		return r.Builder.Build(target, cc, opts)
 	}
-	conn, err := adoptConn(cc)
+	conn, err := swarmkithooks.AdoptConn(cc, dialSwarmPort, redials{})
 	if err != nil {
 		return nil, err
 	}

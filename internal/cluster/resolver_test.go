@@ -52,7 +52,7 @@ func hangingUp(t *testing.T) (addr string, accepted <-chan struct{}) {
 func actAsWorker(t *testing.T, entry string) {
 	c := compose(&localNode{state: &stateDir{path: t.TempDir()}, log: slog.New(slog.DiscardHandler), changed: make(chan struct{})})
 	c.runner = newRunner(c, startConfig{JoinedBy: entry})
-	replaceGlobals()
+	installHooks()
 	former := active.Swap(c)
 	t.Cleanup(func() { active.Store(former) })
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/cluster/volumes"
 )
 
@@ -77,12 +78,12 @@ func (l *localNode) newResumer(ctx context.Context) *volumes.Resumer {
 	if m == nil {
 		return nil
 	}
-	f, _ := fieldsOf(m)
-	if !f.raft.IsLeader() {
+	raft := swarmkithooks.RaftNode(m)
+	if !raft.IsLeader() {
 		return nil
 	}
 	return &volumes.Resumer{
-		Log: l.log, Store: f.raft.MemoryStore(), StillRuns: stillRuns(ctx),
-		Restarts: func() (*restart.Supervisor, error) { return restartSupervisor(m) },
+		Log: l.log, Store: raft.MemoryStore(), StillRuns: stillRuns(ctx),
+		Restarts: func() (*restart.Supervisor, error) { return swarmkithooks.RestartSupervisor(m) },
 	}
 }

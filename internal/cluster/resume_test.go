@@ -10,7 +10,6 @@ import (
 
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/moby/swarmkit/v2/manager/orchestrator/replicated"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -68,10 +67,4 @@ func TestShutdownEndsForgottenWait(t *testing.T) {
 			t.Errorf("Wait returned %v", err)
 		}
 	})
-}
-
-func TestSupervisorOf(t *testing.T) {
-	if s, err := supervisorOf(replicated.NewReplicatedOrchestrator(nil)); s == nil || err != nil {
-		t.Errorf("the supervisor is %v: %v", s, err)
-	}
 }

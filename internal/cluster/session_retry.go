@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/tcp/liveness"
 )
 
@@ -24,9 +25,6 @@ After each session that fails to open, SwarmKit's agent doubles its pause, up to
 so a node would return that long after its network. Therefore the agent does not learn of an outage. Its own time limit
 is off, and its one request for a session is repeated here until a manager answers. */
 
-// dispatcherTimeout is the agent's own time limit, which this file applies in its place.
-const dispatcherTimeout = 5 * time.Second
-
 var errSessionTimeout = errors.New("session initiation timed out") // SwarmKit's words
 
 // limitHeartbeats gives each heartbeat its time limit.
@@ -34,7 +32,7 @@ func limitHeartbeats(next grpc.UnaryClientInterceptor) grpc.UnaryClientIntercept
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if _, ok := req.(*swarmapi.HeartbeatRequest); ok {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, dispatcherTimeout)
+			ctx, cancel = context.WithTimeout(ctx, swarmkithooks.AgentTimeout)
 			defer cancel()
 		}
 		return next(ctx, method, req, reply, cc, invoke, opts...)
@@ -89,7 +87,7 @@ func (s *sessionStream) RecvMsg(m any) error {
 // attempt sends the request, and receives the first message.
 func (s *sessionStream) attempt(m any) error {
 	ctx, cancel := context.WithCancel(s.ctx)
-	timer := time.AfterFunc(dispatcherTimeout, cancel)
+	timer := time.AfterFunc(swarmkithooks.AgentTimeout, cancel)
 	stream, err := s.call(ctx, slices.Values(s.requests), m)
 	if !timer.Stop() {
 		err = errSessionTimeout
@@ -132,7 +130,7 @@ type managerSearch struct {
 }
 
 func newManagerSearch(l *localNode, conn *grpc.ClientConn) *managerSearch {
-	return &managerSearch{node: l, route: routeOf(conn), first: conn.Target(), stays: backoff.New(liveness.MinPause/2, dispatcherTimeout)}
+	return &managerSearch{node: l, route: routeOf(conn), first: conn.Target(), stays: backoff.New(liveness.MinPause/2, swarmkithooks.AgentTimeout)}
 }
 
 // next prepares an attempt. Without a connection it tries all managers, so that a dead one costs no dial's timeout.
@@ -167,5 +165,5 @@ func (s *managerSearch) tellsCause() bool {
 		s.answered = time.Now()
 		return true
 	}
-	return time.Since(s.answered) > 2*dispatcherTimeout // one for that turn, and one to connect again
+	return time.Since(s.answered) > 2*swarmkithooks.AgentTimeout // one for that turn, and one to connect again
 }

@@ -14,18 +14,9 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/tcp/liveness"
 )
-
-// agentsTimeout is read before any test replaces it.
-var agentsTimeout = dispatcherRPCTimeout
-
-// If SwarmKit renames its variable, the linker gives ours a zero and no error.
-func TestAgentsTimeoutIsLinked(t *testing.T) {
-	if agentsTimeout != dispatcherTimeout {
-		t.Errorf("SwarmKit's dispatcherRPCTimeout is %v, want %v", agentsTimeout, dispatcherTimeout)
-	}
-}
 
 // A scriptedStream passes its requests to a function, whose result is that of the first RecvMsg.
 type scriptedStream struct {
@@ -91,7 +82,7 @@ func TestSessionLastsThroughOutage(t *testing.T) {
 			err := errors.Join(stream.SendMsg(request), stream.CloseSend(), stream.RecvMsg(nil))
 			limit := outage + liveness.MaxPause
 			if c.err == nil {
-				limit += dispatcherTimeout
+				limit += swarmkithooks.AgentTimeout
 			}
 			if took := time.Since(began); c.passes && !errors.Is(err, c.err) || !c.passes && (err != nil || took > limit) {
 				t.Errorf("%s: %v after %v", name, err, took)
@@ -110,7 +101,7 @@ func TestHeartbeatsTimeOut(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		})(t.Context(), "", &swarmapi.HeartbeatRequest{}, nil, nil, nil)
-		if took := time.Since(began); err == nil || took != dispatcherTimeout {
+		if took := time.Since(began); err == nil || took != swarmkithooks.AgentTimeout {
 			t.Errorf("%v after %v", err, took)
 		}
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/swarmkit/v2/ca"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -32,13 +33,9 @@ const (
 	// nodeCert exists once this node is a member of a swarm.
 	nodeCert = statedir.NodeCert
 
-	// walSegment is the size of a segment of etcd's write-ahead log, which preallocates
-	// two. etcd's default of 64 MB is for databases; a swarm's state has some kilobytes.
-	// An entry may be larger than a segment.
-	walSegment = 8 << 20
 	// raftSpace is what a new manager needs from the start: the log, and some space for
 	// snapshots, certificates and the task database.
-	raftSpace = 3 * walSegment
+	raftSpace = 3 * swarmkithooks.WALSegment
 )
 
 // A startConfig has the settings for a start of the SwarmKit node. The exported fields

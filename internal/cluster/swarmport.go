@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
+	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/tcp/clienthello"
@@ -130,7 +131,7 @@ func (p *swarmPort) queueOf(m *manager.Manager) (queue *connQueue, open bool) {
 		return nil, p.listener != nil
 	}
 	if m != p.served {
-		server := remoteServer(m)
+		server := swarmkithooks.RemoteServer(m)
 		if server == nil {
 			return nil, true
 		}

@@ -6,22 +6,9 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/swarmkit/v2/manager"
 
 	"github.com/ovnd/ovnd/internal/model"
 )
-
-func TestManagerFields(t *testing.T) {
-	if _, err := fieldsOf(new(manager.Manager)); err != nil {
-		t.Error(err)
-	}
-	_, err := fieldsOf(&struct{ server int }{})
-	for _, name := range []string{"raftNode", "server", "remoteListener"} {
-		if err == nil || !strings.Contains(err.Error(), "no field "+name) {
-			t.Errorf("%v, want an error that names %s", err, name)
-		}
-	}
-}
 
 func TestSplitHostName(t *testing.T) {
 	for value, want := range map[string]netip.AddrPort{

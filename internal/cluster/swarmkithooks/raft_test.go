@@ -1,4 +1,4 @@
-package cluster
+package swarmkithooks
 
 import (
 	"errors"
@@ -9,8 +9,6 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A follower that reaches nobody keeps its term. Its goroutine reads the option while the test sets it, for the
@@ -22,13 +20,16 @@ func TestPreVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	conf := raft.DefaultNodeConfig()
+	if conf.PreVote {
+		t.Error("SwarmKit turns PreVote on itself: WithPreVote is needless")
+	}
 	conf.ID, conf.Storage, conf.Logger = 1, storage, &etcdraft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}
 	node := etcdraft.RestartNode(conf)
 	defer node.Stop()
-	for range 10 * electionTick {
+	for range 10 * conf.ElectionTick {
 		node.Tick()
 	}
-	if err := errors.Join(node.Campaign(t.Context()), withPreVote(node, func(enabled *bool) { *enabled = true })); err != nil {
+	if err := errors.Join(node.Campaign(t.Context()), WithPreVote(node, func(enabled *bool) { *enabled = true })); err != nil {
 		t.Fatal(err)
 	}
 	term := node.Status().Term
@@ -39,25 +40,7 @@ func TestPreVote(t *testing.T) {
 		t.Errorf("after a campaign in term %d: %v", term, st)
 	}
 	node.Stop()
-	if err := withPreVote(node, func(*bool) { t.Error("called after raft has stopped") }); err != nil {
+	if err := WithPreVote(node, func(*bool) { t.Error("called after raft has stopped") }); err != nil {
 		t.Error(err)
 	}
-}
-
-// usesPreVote answers the request "prevote" in a child.
-func usesPreVote(c *Cluster) (uses bool, err error) {
-	r, _ := c.current()
-	if m := r.snapshot().raft; m != nil {
-		err = withPreVote(m.node, func(enabled *bool) { uses = *enabled })
-	}
-	return uses, err
-}
-
-// awaitPreVote waits until the node's running manager has PreVote.
-func (c *child) awaitPreVote() {
-	c.t.Helper()
-	eventually.True(c.t, c.name+" uses PreVote", func() (uses bool) {
-		c.must(request{Op: "prevote"}, &uses)
-		return uses
-	})
 }

@@ -1,4 +1,4 @@
-package cluster
+package swarmkithooks
 
 import (
 	"errors"
@@ -18,14 +18,11 @@ import (
 
 // managerFields are unexported fields of SwarmKit's manager. None changes after manager.New.
 type managerFields struct {
-	// raft has the swarm's store. SwarmKit's API can neither change a task nor read the whole
-	// store at one instant.
-	raft *raft.Node
-	// server serves the remote API. The manager takes its own listener from remoteListener when it
-	// has registered its services.
-	server         *grpc.Server
+	raft   *raft.Node
+	server *grpc.Server
+	// The manager takes its own listener from remoteListener when it has registered its services.
 	remoteListener chan net.Listener
-	// allocator, keyManager and orchestrator point to those of the leader, which guard guards.
+	// These point to the manager's fields, which are nil until it leads. guard guards them.
 	allocator    **swarmalloc.Allocator
 	keyManager   **keymanager.KeyManager
 	orchestrator **replicated.Orchestrator
@@ -33,7 +30,7 @@ type managerFields struct {
 }
 
 // fieldsOf reads the fields of a *manager.Manager. The error names those that SwarmKit has changed.
-// It depends only on the type, and [New] has checked that.
+// That depends only on the type, so callers that come after [Check] ignore it.
 func fieldsOf(m any) (f managerFields, err error) {
 	err = errors.Join(
 		unexported.Read(&f.raft, m, "raftNode"),
@@ -45,6 +42,19 @@ func fieldsOf(m any) (f managerFields, err error) {
 		unexported.Locate(&f.guard, m, "mu"),
 	)
 	return f, err
+}
+
+// Check returns an error if this version of SwarmKit's manager lacks a field that this package reads.
+func Check() error {
+	_, err := fieldsOf(new(manager.Manager))
+	return err
+}
+
+// RaftNode returns a manager's raft node, which has the swarm's store. SwarmKit's API can neither change a task nor read
+// the whole store at one instant.
+func RaftNode(m *manager.Manager) *raft.Node {
+	f, _ := fieldsOf(m)
+	return f.raft
 }
 
 // A ballot mirrors the taskBallot of SwarmKit's allocator.
@@ -59,9 +69,9 @@ func ballotOf(a *swarmalloc.Allocator) (b *ballot, err error) {
 	return b, err
 }
 
-// forgetVotes frees the record that a leader's allocator keeps of every task that it has ever seen. It has one
-// voter, so each vote has decided at once.
-func forgetVotes(m *manager.Manager) {
+// ForgetVotes frees the votes of a leader's allocator, which keeps one for every task that it has ever seen. The
+// allocator has one voter, so it never needs a vote again.
+func ForgetVotes(m *manager.Manager) {
 	f, _ := fieldsOf(m)
 	if !f.guard.TryLock() { // the manager is starting or stopping
 		return
@@ -77,8 +87,9 @@ func forgetVotes(m *manager.Manager) {
 	}
 }
 
-// stopKeyManager ends the rotations of SwarmKit's key manager, if it has made the swarm's first keys: see keys.go.
-func stopKeyManager(m *manager.Manager) {
+// StopKeyManager ends the rotations of SwarmKit's key manager, if it has made the swarm's first keys. The key manager
+// cannot be asked for a rotation, and would overwrite one of ours with its own copy of the keys.
+func StopKeyManager(m *manager.Manager) {
 	f, _ := fieldsOf(m)
 	if !f.guard.TryLock() {
 		return
@@ -89,8 +100,9 @@ func stopKeyManager(m *manager.Manager) {
 	}
 }
 
-// restartSupervisor returns the restart supervisor of a leader's replicated services.
-func restartSupervisor(m *manager.Manager) (*restart.Supervisor, error) {
+// RestartSupervisor returns the restart supervisor of a leader's replicated services. Only the supervisor knows how often
+// a slot has restarted, and it counts the outage of a node against max-attempts.
+func RestartSupervisor(m *manager.Manager) (*restart.Supervisor, error) {
 	f, _ := fieldsOf(m)
 	if !f.guard.TryLock() { // a leader that steps down holds it while it waits for its sessions
 		return nil, raft.ErrLostLeadership
@@ -107,31 +119,12 @@ func supervisorOf(o *replicated.Orchestrator) (s *restart.Supervisor, err error)
 	return s, err
 }
 
-// remoteServer returns the gRPC server of a manager's remote API, or nil until it has its services.
-func remoteServer(m *manager.Manager) *grpc.Server {
+// RemoteServer returns the gRPC server of a manager's remote API, or nil until it has its services. SwarmKit takes an
+// address and no listener, so the swarm port could not serve other protocols too.
+func RemoteServer(m *manager.Manager) *grpc.Server {
 	f, _ := fieldsOf(m)
 	if len(f.remoteListener) > 0 {
 		return nil
 	}
 	return f.server
-}
-
-// manager returns the local manager, or nil.
-func (l *localNode) manager() *manager.Manager {
-	r, _ := l.current()
-	st := r.snapshot()
-	if st.node == nil || st.conn == nil {
-		return nil
-	}
-	return st.node.Manager()
-}
-
-// raftNode returns the raft node of the local manager, or nil.
-func (l *localNode) raftNode() *raft.Node {
-	m := l.manager()
-	if m == nil {
-		return nil
-	}
-	f, _ := fieldsOf(m)
-	return f.raft
 }
