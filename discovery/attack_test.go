@@ -81,7 +81,7 @@ func TestTooManyIdentities(t *testing.T) {
 
 func quiet(t *testing.T) *Discovery {
 	t.Helper()
-	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler)})
+	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler)}, new(sessions))
 	if err != nil {
 		t.Fatal(err)
 	}

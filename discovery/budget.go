@@ -90,13 +90,13 @@ func (w *workBudget) forget(o *owners) {
 // isThrottled reports whether changes of the network have to wait, because their
 // examination has recently cost too much.
 func (n *network) isThrottled() bool {
-	return n.opts.Encrypted && n.work.examine.TokensAt(n.self.trust.time()) <= 0
+	return n.opts.Encrypted && n.work.examine.TokensAt(n.self.trust.now()) <= 0
 }
 
 // recentOwners returns a list of the owners that is at most ownersTTL old, or older
 // while the network is throttled.
 func (n *network) recentOwners() *owners {
-	w, now := &n.work, n.self.trust.time()
+	w, now := &n.work, n.self.trust.now()
 	stale := w.changed || now.Sub(w.lastAt) >= ownersTTL
 	refresh := w.last != nil && stale && !n.isThrottled()
 	if w.last == nil || refresh {

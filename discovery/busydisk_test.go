@@ -52,7 +52,7 @@ func TestLatestKeysAreSaved(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.awaitKeysSaved(testTimeout)
-		if next, err := New(d.cfg); err != nil || !equalKeys(next.keys, d.keys) {
+		if next, err := New(d.cfg, new(sessions)); err != nil || !equalKeys(next.keys, d.keys) {
 			t.Fatalf("after %d rotations the next start has other keys: %v", first, err)
 		}
 	}

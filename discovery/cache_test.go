@@ -60,7 +60,7 @@ func TestCleanStopLeavesNoName(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		n := startNodes(t, 1)[0]
 		n.stop()
-		if next, err := New(n.cfg); err != nil || next.saved.Name != "" || next.firstRun || next.cfg.tableTime == 0 {
+		if next, err := New(n.cfg, new(sessions)); err != nil || next.saved.Name != "" || next.firstRun || next.cfg.tableTime == 0 {
 			t.Errorf("the next run begins with %+v, %v", next, err)
 		}
 	})

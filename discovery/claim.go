@@ -96,7 +96,7 @@ func marshalClaim(c crypto.EndpointClaim, signature []byte) ([]byte, error) {
 // signature in old.
 func (n *network) signEntry(ep *directory.Endpoint, bits int, e, old entry) (entry, error) {
 	t := n.self.trust
-	if t == nil || t.sign == nil {
+	if t.sign == nil {
 		return entry{}, nil
 	}
 	claim := crypto.EndpointClaim{

@@ -130,7 +130,7 @@ func FuzzSignedRecord(f *testing.F) {
 	}
 	f.Add([]byte(goldenPeer))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		n, err := newNetwork(sealedNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: &trust{}})
+		n, err := newNetwork(sealedNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: noTrust()})
 		if err != nil {
 			t.Fatal(err)
 		}

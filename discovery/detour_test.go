@@ -92,7 +92,7 @@ type wiredNode struct {
 func wiredPair(t *testing.T, sim *simNet, first netip.Addr) (a, b *wiredNode) {
 	a, b = new(wiredNode), new(wiredNode)
 	for n, addr := range map[*wiredNode]netip.Addr{a: first, b: freshAddr()} {
-		d, err := New(Config{AdvertiseAddr: addr, StateDir: t.TempDir(), Link: wire{}, Detours: true, Log: slog.New(slog.DiscardHandler), listen: sim.listen})
+		d, err := New(Config{AdvertiseAddr: addr, StateDir: t.TempDir(), Link: wire{}, Detours: true, Log: slog.New(slog.DiscardHandler), listen: sim.listen}, new(sessions))
 		if err != nil {
 			t.Fatal(err)
 		}

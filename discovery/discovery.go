@@ -57,6 +57,18 @@ type Config struct {
 	linkStack  *atomic.Pointer[link.Stack] // set by New; nil while gossip does not run
 }
 
+// Sessions report what other nodes have proven in handshakes. The methods get a node's ID in the swarm. They are called
+// often and under a lock, and must not call Discovery.
+type Sessions interface {
+	// Alive reports whether the node has authenticated itself recently. Its endpoints on encrypted networks then stay, even
+	// if gossip reports that it has left.
+	Alive(nodeID string) bool
+	// Verified returns the keys that the node has proven. No other record key is then valid for its endpoints.
+	Verified(nodeID string) (static, record [32]byte, ok bool)
+	// IsManager reports whether the node has proven that it is a manager. Only a manager can take over a guest's address.
+	IsManager(nodeID string) bool
+}
+
 // Discovery takes part in the gossip of a swarm and publishes a snapshot of each
 // network that its node has joined. All methods are safe for concurrent use. No method
 // waits for another node: Run announces the changes later.
@@ -118,7 +130,7 @@ type Node struct {
 
 // New returns a Discovery with the keys and endpoints of its last run, if there was
 // one. Run starts it. New returns an error if the address or port cannot be used.
-func New(cfg Config) (*Discovery, error) {
+func New(cfg Config, sessions Sessions) (*Discovery, error) {
 	if !cfg.AdvertiseAddr.IsValid() || cfg.AdvertiseAddr.IsUnspecified() {
 		return nil, errors.New("gossip needs the address at which other nodes reach this one: give it with --advertise-addr")
 	}
@@ -166,7 +178,7 @@ func New(cfg Config) (*Discovery, error) {
 		badLog:         rate.Sometimes{Interval: logInterval},
 		unsignedLog:    rate.Sometimes{Interval: logInterval},
 		conflictLog:    rate.Sometimes{Interval: logInterval},
-		trust:          trust{now: time.Now},
+		trust:          trust{sessions: sessions, now: time.Now},
 	}
 	d.trust.removed = d.revoked.has
 	d.trust.sequence = d.firstSequence()

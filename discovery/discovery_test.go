@@ -96,7 +96,7 @@ func startConfig(t *testing.T, cfg Config, tune ...func(*Discovery)) *testNode {
 	if cfg.listen == nil {
 		cfg.listen = transportOf(t)
 	}
-	d, err := New(cfg)
+	d, err := New(cfg, new(sessions))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -346,7 +346,7 @@ func TestPortTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	_, err = New(Config{AdvertiseAddr: addr, StateDir: t.TempDir(), Store: directory.NewStore()})
+	_, err = New(Config{AdvertiseAddr: addr, StateDir: t.TempDir(), Store: directory.NewStore()}, new(sessions))
 	if err == nil {
 		t.Fatal("New accepted a port that is in use")
 	}
@@ -369,7 +369,7 @@ func TestAddressCannotBeUsed(t *testing.T) {
 		"not an address of this machine": netip.MustParseAddr("203.0.113.77"),
 		"docker swarm leave":             freshAddr(),
 	} {
-		_, err := New(Config{AdvertiseAddr: addr, Port: port})
+		_, err := New(Config{AdvertiseAddr: addr, Port: port}, new(sessions))
 		wantError(t, err, want)
 	}
 	wantError(t, portError("TCP", netip.AddrPortFrom(freshAddr(), 80), syscall.EACCES), "TCP port 80")

@@ -132,12 +132,10 @@ func (s *modelSwarm) start(m *machine) {
 		Send: func(to netip.Addr, b []byte) { s.sendDatagram(r, addr, to, b) },
 	})
 	s.must(err)
-	r.Discovery, err = New(Config{AdvertiseAddr: addr, StateDir: m.dir, Store: r.store, Log: log, listen: s.listenFor(r)})
+	r.roster = roster.New(r.engine, r.store)
+	r.Discovery, err = New(Config{AdvertiseAddr: addr, StateDir: m.dir, Store: r.store, Log: log, listen: s.listenFor(r)}, r.roster)
 	s.must(err)
 	routeLogs(slog.New(slog.DiscardHandler)) // the libraries have one log for all nodes
-	r.roster = roster.New(r.engine, r.store)
-	r.SetLiveness(r.roster.Alive)
-	r.SetVerified(r.roster.Verified)
 	st := r.identity.Statement()
 	s.must(r.SetIdentity(directory.Identity{NodeID: st.NodeID, Static: st.Static, Record: st.Record, Signature: st.Signature}, r.identity.SignEndpoint))
 	r.OnRevocations(s.ca.verify, func(ids []string) { r.roster.Remove(ids) })

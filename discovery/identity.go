@@ -50,12 +50,8 @@ type trust struct {
 	sign     func(crypto.EndpointClaim) []byte // nil: this node has no identity yet
 	sequence uint64                            // of the last claim signed
 
-	// alive, isManager and verified are called with another node's ID in the swarm. They are nil
-	// while there are no handshakes.
-	alive     func(nodeID string) bool
-	isManager func(nodeID string) bool
-	verified  func(nodeID string) (static, record [32]byte, ok bool)
-	removed   func(nodeID string) bool // nil: no node was removed
+	sessions Sessions
+	removed  func(nodeID string) bool
 
 	now func() time.Time
 }
@@ -134,7 +130,7 @@ func marshalIdentity(networkID string, i *directory.Identity, sign func(crypto.E
 // identityEntry returns this node's entry in identityTable, nil if it has none.
 func (n *network) identityEntry() []byte {
 	t := n.self.trust
-	if t == nil || t.sign == nil {
+	if t.sign == nil {
 		return nil
 	}
 	if n.ownIdentity == nil {
@@ -179,7 +175,7 @@ func (n *network) learnIdentity(name string, value []byte) (changed bool, err er
 // name is not on the network and that no handshake has confirmed. It reports whether
 // there is room, and runs at most once per second.
 func (n *network) forgetStrangers() bool {
-	now := n.self.trust.time()
+	now := n.self.trust.now()
 	if now.Sub(n.roomSought) < time.Second {
 		return false
 	}
@@ -237,9 +233,9 @@ func (n *network) owners() *owners {
 		handshakeWith: make(map[string]*identity, len(n.identities)),
 		members:       make(map[string]bool, len(n.members)),
 		known:         make(map[string]owner, len(n.identities)),
-		lotRound:      uint64(n.self.trust.time().Unix() / lotInterval),
+		lotRound:      uint64(n.self.trust.now().Unix() / lotInterval),
 	}
-	n.work.spend(len(n.identities)+len(n.members), n.self.trust.time())
+	n.work.spend(len(n.identities)+len(n.members), n.self.trust.now())
 	for _, name := range n.members {
 		o.members[name] = true
 	}
@@ -251,7 +247,7 @@ func (n *network) owners() *owners {
 	for id, i := range n.proven {
 		was := o.chosen[id]
 		switch {
-		case !n.self.trust.inSession(id):
+		case !n.self.trust.sessions.Alive(id):
 		case was != nil && !n.opts.Encrypted && o.members[was.Name] && was.VTEP == i.VTEP:
 			// Probably its next run, which a handshake will show. The session would need 15 s to end.
 		case was == nil && n.holdsAddress(id), was != nil && !n.self.trust.isAuthenticated(was):
@@ -282,7 +278,7 @@ const lotInterval = 6
 // member may have claimed the ID of a node without a session first: so each identity
 // gets a chance to prove itself.
 func (o *owners) consider(i *identity) {
-	if i.NodeID == o.n.self.trust.nodeID() {
+	if i.NodeID == o.n.self.trust.own.NodeID {
 		return
 	}
 	was := o.chosen[i.NodeID]
@@ -315,7 +311,7 @@ func (o *owners) compareDeparted(a, b *identity) int {
 
 // inSession reports whether the node of identity i has a session under this identity.
 func (o *owners) inSession(i *identity) bool {
-	return o.n.self.trust.inSession(i.NodeID) && o.n.self.trust.isAuthenticated(i)
+	return o.n.self.trust.sessions.Alive(i.NodeID) && o.n.self.trust.isAuthenticated(i)
 }
 
 // lotOf returns a random number for an identity that changes every lotInterval. Other nodes
@@ -335,14 +331,11 @@ func (o *owners) of(nodeID string) owner {
 	if i != nil {
 		w.key, w.known = i.Record, true
 	}
-	if t != nil && t.verified != nil {
-		if _, record, ok := t.verified(nodeID); ok {
-			w.key, w.known, w.proven = record, true, true
-			w.manager = t.isManager != nil && t.isManager(nodeID)
-		}
+	if _, record, ok := t.sessions.Verified(nodeID); ok {
+		w.key, w.known, w.proven, w.manager = record, true, true, t.sessions.IsManager(nodeID)
 	}
 	inGossip := i != nil && i.Record == w.key && o.members[i.Name]
-	w.alive = t.inSession(nodeID) || inGossip
+	w.alive = t.sessions.Alive(nodeID) || inGossip
 	o.known[nodeID] = w
 	return w
 }
@@ -360,14 +353,14 @@ const (
 // are wrong, because the node knows its own endpoints.
 func (o *owners) judge(p *locationRecord) verdict {
 	id := p.claim.Owner
-	if id == "" || id == o.n.self.trust.nodeID() {
+	if id == "" || id == o.n.self.trust.own.NodeID {
 		return wrong
 	}
 	w := o.of(id)
 	switch {
 	case !w.known:
 		return wrong
-	case w.key != p.claim.key && !o.n.work.mayVerify(id, w.proven, o.n.self.trust.time()):
+	case w.key != p.claim.key && !o.n.work.mayVerify(id, w.proven, o.n.self.trust.now()):
 		return unknown
 	case p.claim.signedBy(w.key):
 		if w.proven {
@@ -378,24 +371,9 @@ func (o *owners) judge(p *locationRecord) verdict {
 	return wrong
 }
 
-// nodeID returns the swarm's ID of this node, "" while it is not known.
-func (t *trust) nodeID() string {
-	if t == nil {
-		return ""
-	}
-	return t.own.NodeID
-}
-
-func (t *trust) inSession(nodeID string) bool {
-	return t != nil && t.alive != nil && t.alive(nodeID)
-}
-
 // isAuthenticated reports whether a handshake has proven the identity i.
 func (t *trust) isAuthenticated(i *identity) bool {
-	if t == nil || t.verified == nil {
-		return false
-	}
-	static, record, ok := t.verified(i.NodeID)
+	static, record, ok := t.sessions.Verified(i.NodeID)
 	return ok && static == i.Static && record == i.Record
 }
 
@@ -429,31 +407,4 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 	}
 	wakeup.Signal(d.wake)
 	return nil
-}
-
-// SetLiveness sets the function that reports whether another node has authenticated
-// itself recently. Endpoints of such a node on encrypted networks are kept, even if
-// gossip reports that it left. alive is called under a lock and must not call
-// Discovery.
-func (d *Discovery) SetLiveness(alive func(nodeID string) bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.trust.alive = alive
-}
-
-// SetVerified sets the function that returns the keys that another node has proven in a
-// handshake. After that, no other record key is valid for its endpoints. verified is
-// called often, under a lock, and must not call Discovery.
-func (d *Discovery) SetVerified(verified func(nodeID string) (static, record [32]byte, ok bool)) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.trust.verified = verified
-}
-
-// SetIsManager sets the function that reports whether another node has proven in a handshake that it is a manager. Only
-// such a node can take over the address of a guest. isManager is called like the function of SetVerified.
-func (d *Discovery) SetIsManager(isManager func(nodeID string) bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.trust.isManager = isManager
 }

@@ -38,7 +38,7 @@ func (n *network) add(ep directory.Endpoint) error {
 
 	e, err := newEntry(&ep, bits)
 	if err == nil && n.opts.Encrypted {
-		ep.Owner = n.self.trust.nodeID()
+		ep.Owner = n.self.trust.own.NodeID
 		e, err = n.signEntry(&ep, bits, e, n.entries[ep.ID])
 	}
 	if err != nil {

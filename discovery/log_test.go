@@ -80,7 +80,7 @@ func TestCorruptState(t *testing.T) {
 		d, err := New(Config{
 			AdvertiseAddr: freshAddr(), StateDir: dir, Store: directory.NewStore(),
 			Log: slog.New(slog.NewTextHandler(&logged, nil)),
-		})
+		}, new(sessions))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue

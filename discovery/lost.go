@@ -120,7 +120,7 @@ func (n *network) expireLost(nodes []Node, now time.Time) (changed bool) {
 			delete(n.lost, addr)
 			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.Without(addr), true
 		case ep != nil || n.endedIDs.At(addr) != "": // a task that gossip has may still be draining
-		case n.endedTasks[e.taskID] || n.self.trust.isRemoved(e.nodeID):
+		case n.endedTasks[e.taskID] || n.self.trust.removed(e.nodeID):
 			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.With(addr, e.id), true
 		}
 	}

@@ -31,7 +31,7 @@ func ingressNetwork(t *testing.T, name string, vtep netip.Addr) *network {
 	t.Helper()
 	cfg := testNet(0)
 	cfg.Ingress = true
-	n, err := newNetwork(cfg, self{name: name, vtep: vtep})
+	n, err := newNetwork(cfg, self{name: name, vtep: vtep, trust: noTrust()})
 	if err != nil {
 		t.Fatal(err)
 	}

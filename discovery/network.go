@@ -34,7 +34,7 @@ type NetworkConfig struct {
 type self struct {
 	name  string     // gossip name
 	vtep  netip.Addr // underlay address
-	trust *trust     // nil: encrypted networks have no endpoints
+	trust *trust
 }
 
 // A network has everything that this node knows about a network that it has joined.

@@ -18,7 +18,7 @@ var (
 
 func newTestNetwork(t *testing.T) *network {
 	t.Helper()
-	n, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP})
+	n, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: noTrust()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +226,7 @@ func TestServiceOfEndpoint(t *testing.T) {
 	for _, ingress := range []bool{false, true} {
 		cfg := testNet(0)
 		cfg.Ingress = ingress
-		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: ownVTEP})
+		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: noTrust()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -317,7 +317,7 @@ func TestSnapshotOfOptions(t *testing.T) {
 	cfg := testNet(0)
 	cfg.Options = map[string]string{directory.OptionReserved: "ignore", "ovnd.vtep.a": "192.0.2.99,learn"}
 	for vtep, mtu := range map[string]int{"192.0.2.10": encap.DefaultMTU, "2001:db8::1": encap.DefaultMTU6} {
-		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: netip.MustParseAddr(vtep)})
+		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: netip.MustParseAddr(vtep), trust: noTrust()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -335,7 +335,7 @@ func TestSnapshotOfEncrypted(t *testing.T) {
 	cfg := testNet(0)
 	cfg.Options = map[string]string{directory.OptionEncrypted: "aes-256-gcm"}
 	for vtep, mtu := range map[string]int{"192.0.2.10": 1424, "2001:db8::1": 1404} {
-		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: netip.MustParseAddr(vtep)})
+		n, err := newNetwork(cfg, self{name: "aaaaaaaaaaaa", vtep: netip.MustParseAddr(vtep), trust: noTrust()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -434,7 +434,7 @@ func TestOptionsInLabels(t *testing.T) {
 	cfg := testNet(0)
 	cfg.Options = map[string]string{directory.OptionMTU: "1300"}
 	cfg.Labels = map[string]string{directory.LabelMulticast: "true", "ovnd.option.vtep.a": "192.0.2.99,learn"}
-	n, err := newNetwork(cfg, self{vtep: ownVTEP})
+	n, err := newNetwork(cfg, self{vtep: ownVTEP, trust: noTrust()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -142,7 +142,7 @@ func (l *loop) releaseOfLocked(e netdb.Entry) []byte {
 		return nil
 	}
 	claim, err := parseClaim(e.Network, e.Key, record)
-	if err != nil || claim.Owner != l.trust.nodeID() || !claim.signedBy(l.trust.own.Record) {
+	if err != nil || claim.Owner != l.trust.own.NodeID || !claim.signedBy(l.trust.own.Record) {
 		return nil
 	}
 	claim.Released = true

@@ -125,7 +125,7 @@ func (n *network) updateClaims() (o *owners, changed bool) {
 	o = n.owners()
 	// The loop and the functions that it calls count these again.
 	n.unsigned, n.waiting, n.orphans, n.unrenewed, n.work.deferred = 0, 0, 0, 0, 0
-	n.work.spend(len(n.remote), n.self.trust.time())
+	n.work.spend(len(n.remote), n.self.trust.now())
 	for id, r := range n.remote {
 		inForce := n.claimInForce(o, id, r)
 		if inForce != nil && inForce != r.location {
@@ -142,7 +142,7 @@ func (n *network) updateClaims() (o *owners, changed bool) {
 		n.lastOwners[id] = o.of(id)
 	}
 	// recentOwners may reuse o.
-	n.work.last, n.work.lastAt, n.work.changed = o, n.self.trust.time(), false
+	n.work.last, n.work.lastAt, n.work.changed = o, n.self.trust.now(), false
 	n.work.forget(o)
 	return o, changed
 }
@@ -221,7 +221,7 @@ func (n *network) claimInForce(o *owners, id string, r remote) *locationRecord {
 	if sameOwner {
 		return next
 	}
-	w, now := o.of(old.claim.Owner), n.self.trust.time()
+	w, now := o.of(old.claim.Owner), n.self.trust.now()
 	restarted := w.proven && w.alive && w.key != old.claim.provenKey // a removed node has no proven key
 	releasedByNewRun := n.releases[id].key == w.key
 	if !restarted || releasedByNewRun {
@@ -285,7 +285,7 @@ func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRe
 		n.waiting++
 		return inForce
 	}
-	p.claim.since = n.self.trust.time()
+	p.claim.since = n.self.trust.now()
 	return p
 }
 
@@ -299,17 +299,10 @@ func (n *network) outranks(o *owners, inForce, rival *locationRecord) bool {
 // remembered from the last run and gossip has not confirmed it yet.
 func (n *network) protected(o *owners, inForce *locationRecord) bool {
 	w := o.of(inForce.claim.Owner)
-	young := n.self.trust.time().Sub(inForce.claim.since) < provingTimeout
+	young := n.self.trust.now().Sub(inForce.claim.since) < provingTimeout
 	credible := w.proven || young
 	held := w.alive && credible
 	return inForce.cached || held
-}
-
-func (t *trust) time() time.Time {
-	if t == nil || t.now == nil {
-		return time.Now()
-	}
-	return t.now()
 }
 
 // release remembers the release p, so that outdated recognizes replays of the claims before it. At maxReleases it
@@ -382,12 +375,12 @@ func (n *network) noteReplay(id string, p *locationRecord) {
 	if n.hasLocal(id) || p.claim.Released {
 		return
 	}
-	namesThisNode := p.claim.Owner != "" && p.claim.Owner == t.nodeID()
+	namesThisNode := p.claim.Owner != "" && p.claim.Owner == t.own.NodeID
 	if !namesThisNode || len(n.replayed) >= maxReplayed || t.sign == nil {
 		return
 	}
 	// Any member can send such records, so the costly check of the signature comes last, and has a rate limit.
-	if !n.work.allow(n.work.own, t.time()) || !p.claim.signedBy(t.own.Record) {
+	if !n.work.allow(n.work.own, t.now()) || !p.claim.signedBy(t.own.Record) {
 		return
 	}
 	n.replayed[id] = p

@@ -23,20 +23,27 @@ type view struct {
 	alive  map[string]bool
 }
 
+// viewSessions are the sessions of a view.
+type viewSessions struct{ v *view }
+
+func (s viewSessions) Alive(id string) bool { return s.v.alive[id] }
+func (viewSessions) IsManager(string) bool  { return false }
+
+func (s viewSessions) Verified(id string) (static, record [32]byte, ok bool) {
+	m := s.v.proven[id]
+	if m == nil {
+		return static, record, false
+	}
+	return m.identity().Static, m.identity().Record, true
+}
+
 func newView(t *testing.T) *view {
 	t.Helper()
 	v := &view{t: t, now: time.Now(), proven: make(map[string]*member), alive: make(map[string]bool)}
 	n, err := newNetwork(sealedNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: &trust{
-		own:   directory.Identity{NodeID: "self"},
-		now:   func() time.Time { return v.now },
-		alive: func(id string) bool { return v.alive[id] },
-		verified: func(id string) (static, record [32]byte, ok bool) {
-			m := v.proven[id]
-			if m == nil {
-				return static, record, false
-			}
-			return m.identity().Static, m.identity().Record, true
-		},
+		own:      directory.Identity{NodeID: "self"},
+		now:      func() time.Time { return v.now },
+		sessions: viewSessions{v}, removed: func(string) bool { return false },
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -200,7 +207,7 @@ func TestClaimAddress(t *testing.T) {
 func TestOnlyAManagerTakesOverAGuest(t *testing.T) {
 	first, mallory, second := trio(t)
 	v := newView(t)
-	v.self.trust.isManager = func(id string) bool { return id != mallory.node }
+	v.self.trust.sessions = withManagers{viewSessions{v}, func(id string) bool { return id != mallory.node }}
 	v.join(first, mallory, second)
 	v.handshake(first, mallory, second)
 	announce := func(by *member, stable, previous string) string {

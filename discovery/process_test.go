@@ -101,7 +101,7 @@ func childMain(spec string) error {
 		return err
 	}
 	store := directory.NewStore()
-	d, err := New(Config{AdvertiseAddr: c.Addr, StateDir: c.Dir, Store: store})
+	d, err := New(Config{AdvertiseAddr: c.Addr, StateDir: c.Dir, Store: store}, new(sessions))
 	if err != nil {
 		return err
 	}

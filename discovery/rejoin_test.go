@@ -20,7 +20,7 @@ type steppedNode struct {
 func startStepped(t *testing.T) *steppedNode {
 	t.Helper()
 	store := directory.NewStore()
-	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: store, Log: slog.New(slog.DiscardHandler), listen: transportOf(t)})
+	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: store, Log: slog.New(slog.DiscardHandler), listen: transportOf(t)}, new(sessions))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,15 +49,10 @@ type removedRun struct {
 	seen time.Time // when gossip last had it
 }
 
-// isRemoved reports whether the managers have removed a node.
-func (t *trust) isRemoved(nodeID string) bool {
-	return t != nil && t.removed != nil && t.removed(nodeID)
-}
-
 // isExcluded reports whether an endpoint belongs to a removed node.
 func (n *network) isExcluded(p *locationRecord) bool {
 	if p.claim != nil {
-		return n.self.trust.isRemoved(p.claim.Owner)
+		return n.self.trust.removed(p.claim.Owner)
 	}
 	return n.excluded[p.vtep]
 }
@@ -89,9 +84,9 @@ func (n *network) excludeRemoved() (changed bool) {
 // also adds a run for each removed Docker node.
 func (n *network) takeRemovedIdentities() (found bool) {
 	t := n.self.trust
-	maps.DeleteFunc(n.proven, func(nodeID string, _ *identity) bool { return t.isRemoved(nodeID) })
+	maps.DeleteFunc(n.proven, func(nodeID string, _ *identity) bool { return t.removed(nodeID) })
 	for name, i := range n.identities {
-		if !t.isRemoved(i.NodeID) {
+		if !t.removed(i.NodeID) {
 			delete(n.removedRuns, name) // the node has restored an entry that another member had forged
 			continue
 		}
@@ -101,7 +96,7 @@ func (n *network) takeRemovedIdentities() (found bool) {
 	}
 	// Docker's nodes have no identity, so managers revoke their gossip names.
 	for addr, name := range n.gossiped {
-		if t.isRemoved(name) && n.removedRuns[name] == nil {
+		if t.removed(name) && n.removedRuns[name] == nil {
 			n.addRemovedRun(&identity{Name: name, VTEP: addr, order: n.arrivals})
 		}
 	}
@@ -113,7 +108,7 @@ func (n *network) addRemovedRun(i *identity) {
 		n.removedRuns = make(map[string]*removedRun)
 	}
 	if i.Name != n.self.name && len(n.removedRuns) < maxNodes {
-		n.removedRuns[i.Name] = &removedRun{identity: i, seen: n.self.trust.time()}
+		n.removedRuns[i.Name] = &removedRun{identity: i, seen: n.self.trust.now()}
 	}
 }
 
@@ -122,7 +117,7 @@ func (n *network) excludedVTEPs() map[netip.Addr]bool {
 	if len(n.removedRuns) == 0 {
 		return nil
 	}
-	now, inGossip := n.self.trust.time(), make(map[string]bool, len(n.gossiped))
+	now, inGossip := n.self.trust.now(), make(map[string]bool, len(n.gossiped))
 	for _, name := range n.gossiped {
 		inGossip[name] = true
 	}

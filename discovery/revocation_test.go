@@ -98,7 +98,7 @@ func TestBadRevocations(t *testing.T) { inVirtualTime(t, testBadRevocations) }
 
 func testBadRevocations(t *testing.T) {
 	swarm, other := newTestSwarm(t), newTestSwarm(t)
-	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler)})
+	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler)}, new(sessions))
 	if err != nil {
 		t.Fatal(err)
 	}

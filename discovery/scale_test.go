@@ -41,7 +41,7 @@ func (s *simSwarm) join() {
 		BindAddr: encap.NodeAddr("no sockets"), AdvertiseAddr: addr,
 		StateDir: s.t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler),
 	}
-	d, err := New(cfg)
+	d, err := New(cfg, new(sessions))
 	s.check(err)
 	d.cfg.listen, d.keys = s.net.listen, testKeys(1)[1:]
 	n := &testNode{Discovery: d, t: s.t, cfg: cfg, store: cfg.Store}

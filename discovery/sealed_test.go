@@ -21,16 +21,31 @@ type sessions struct {
 	proven map[string]directory.Identity
 }
 
-func (s *sessions) alive(id string) bool {
-	_, _, ok := s.verified(id)
+func (s *sessions) Alive(id string) bool {
+	_, _, ok := s.Verified(id)
 	return ok
 }
 
-func (s *sessions) verified(id string) (static, record [32]byte, ok bool) {
+func (s *sessions) Verified(id string) (static, record [32]byte, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i, ok := s.proven[id]
 	return i.Static, i.Record, ok
+}
+
+func (*sessions) IsManager(string) bool { return false }
+
+// withManagers are sessions in which some nodes are managers.
+type withManagers struct {
+	Sessions
+	isManager func(id string) bool
+}
+
+func (s withManagers) IsManager(id string) bool { return s.isManager(id) }
+
+// noTrust returns the trust of a node without an identity and without sessions.
+func noTrust() *trust {
+	return &trust{sessions: new(sessions), removed: func(string) bool { return false }, now: time.Now}
 }
 
 func (s *sessions) end(id string) {
@@ -47,8 +62,9 @@ func (n *testNode) identify(swarm *testSwarm, node string, s *sessions) *member 
 	if err := n.SetIdentity(m.identity(), m.id.SignEndpoint); err != nil {
 		n.t.Fatal(err)
 	}
-	n.SetLiveness(s.alive)
-	n.SetVerified(s.verified)
+	n.mu.Lock()
+	n.trust.sessions = s
+	n.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.proven == nil {
@@ -413,7 +429,7 @@ func TestDefenceIsPaced(t *testing.T) {
 
 func TestRenewedIdentityIsAnnounced(t *testing.T) {
 	atRest(t, func(t *testing.T, n *restingNode) {
-		n.SetIsManager(func(id string) bool { return id == "other" })
+		n.trust.sessions = withManagers{n.trust.sessions, func(id string) bool { return id == "other" }}
 		if !n.sealed.owners().of("other").manager {
 			t.Error("a proven manager is none")
 		}

@@ -90,7 +90,7 @@ func testServicesEqual(t *testing.T) {
 // BenchmarkSnapshot measures one change on a network with 50 services of three
 // tasks, a third of which are this node's.
 func BenchmarkSnapshot(b *testing.B) {
-	n, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP})
+	n, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: noTrust()})
 	if err != nil {
 		b.Fatal(err)
 	}

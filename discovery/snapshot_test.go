@@ -125,7 +125,7 @@ func listed(snap *directory.Snapshot) (eps []string) {
 // largeNetwork returns a network with n endpoints of other nodes, and a function
 // that changes endpoint i.
 func largeNetwork(tb testing.TB, n int) (*network, func(i int, disabled bool)) {
-	net, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP})
+	net, err := newNetwork(testNet(0), self{name: "aaaaaaaaaaaa", vtep: ownVTEP, trust: noTrust()})
 	if err != nil {
 		tb.Fatal(err)
 	}

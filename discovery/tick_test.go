@@ -68,7 +68,7 @@ func TestIdle(t *testing.T) {
 // A network stays young while the first sync is outstanding, but not for ever.
 func TestSlowSyncProlongsYouth(t *testing.T) {
 	t.Parallel()
-	n, err := newNetwork(testNet(0), self{name: "self", vtep: netip.MustParseAddr("192.0.2.1")})
+	n, err := newNetwork(testNet(0), self{name: "self", vtep: netip.MustParseAddr("192.0.2.1"), trust: noTrust()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,8 +20,7 @@ import (
 )
 
 // swarmHooks receives the swarm's decisions and passes them to the goroutine that runs
-// the node's membership. It implements cluster.Hooks, cluster.TrustHooks and
-// cluster.ServiceHooks, and never blocks.
+// the node's membership. It implements cluster.Hooks, and never blocks.
 type swarmHooks struct {
 	joined  chan struct{} // closed when the first membership runs, or when the node stays outside of any swarm
 	changed chan struct{} // has an element if pending has changed
@@ -41,8 +40,8 @@ type swarmChanges struct {
 	docker  []netip.Addr // of Docker nodes that a user has removed
 }
 
-func newSwarmHooks() *swarmHooks {
-	return &swarmHooks{joined: make(chan struct{}), changed: make(chan struct{}, 1)}
+func newSwarmHooks(membership func() *overlay.Membership) *swarmHooks {
+	return &swarmHooks{joined: make(chan struct{}), changed: make(chan struct{}, 1), membership: membership}
 }
 
 func (h *swarmHooks) update(f func(*swarmChanges)) {
@@ -88,7 +87,7 @@ func (h *swarmHooks) NodesRemoved(nodes map[string]time.Time) {
 	h.update(func(c *swarmChanges) { c.Removed = nodes })
 }
 
-// DockerNodeRemoved extends cluster.TrustHooks.
+// DockerNodeRemoved implements cluster.TrustHooks.
 func (h *swarmHooks) DockerNodeRemoved(addr netip.Addr) {
 	h.update(func(c *swarmChanges) { c.docker = append(c.docker, addr) })
 }
@@ -98,7 +97,7 @@ func (h *swarmHooks) ServicesChanged(list []cluster.ServiceNames) {
 	h.update(func(c *swarmChanges) { c.Services = &list })
 }
 
-// TasksEnded extends cluster.ServiceHooks.
+// TasksEnded implements cluster.ServiceHooks.
 func (h *swarmHooks) TasksEnded(ids []string) { h.update(func(c *swarmChanges) { c.EndedTasks = ids }) }
 
 // take returns the latest decisions, and resets the events.
@@ -207,7 +206,7 @@ func (n *Node) beginMembership(ctx context.Context) error {
 	if err := n.stopRetired(); err != nil {
 		n.log.Warn("cannot stop the data path of the last swarm", "error", err)
 	}
-	m, err := n.overlay.StartMembership(ctx, n.tasks.UsesBridge())
+	m, err := n.overlay.StartMembership(ctx, host{n}, n.tasks.UsesBridge())
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 // Package node runs one ovnd node. It creates the subsystems, connects them and
 // runs them until its context ends.
 //
+// steps.go lists how they are created.
 // They start in this order and stop in the reverse order: the swarm's control
 // plane (cluster); data path, gossip and networks, while the node is in a swarm
 // (membership); the sandboxes' socket; the API.
@@ -20,7 +21,6 @@ package node
 import (
 	"context"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -35,10 +35,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
-	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/nattraversal/relay"
-	"github.com/ovnd/ovnd/internal/policy/access"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proc/limits"
 	"github.com/ovnd/ovnd/internal/sandbox"
@@ -67,8 +64,9 @@ type Node struct {
 	paths   config.Paths
 	started time.Time
 
-	events *model.EventLog
-	swarm  *swarmHooks
+	events      *model.EventLog
+	swarm       *swarmHooks
+	leaseOwners *gateway.LeaseOwners
 
 	// Run creates these.
 	dirs       *config.Folders
@@ -116,11 +114,13 @@ func New(cfg config.Config) (*Node, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.Default()
 	}
-	return &Node{
-		cfg: cfg, log: cfg.Log, paths: paths, events: model.NewEventLog(),
-		stopping: make(chan struct{}), newRuntimeDir: make(chan struct{}, 1), swarm: newSwarmHooks(),
+	n := &Node{
+		cfg: cfg, log: cfg.Log, paths: paths, events: model.NewEventLog(), leaseOwners: gateway.NewLeaseOwners(),
+		stopping: make(chan struct{}), newRuntimeDir: make(chan struct{}, 1),
 		membershipOver: make(chan struct{}), membershipChanged: make(chan struct{}),
-	}, nil
+	}
+	n.swarm = newSwarmHooks(n.current)
+	return n, nil
 }
 
 // Down makes Run return, like the end of its context.
@@ -152,84 +152,87 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 		n.log.Warn("published ports may refuse clients for a moment", "error", err)
 	}
 	defer release()
-	if err := n.build(); err != nil {
+	if err := n.buildLocal(); err != nil {
+		return err
+	}
+	if err := n.runSteps(memberSteps); err != nil {
 		return err
 	}
 	return n.runSubsystems(ctx, ready)
 }
 
 // buildLocal creates the parts that need no swarm.
-func (n *Node) buildLocal() (err error) {
+func (n *Node) buildLocal() error {
+	defer n.findDamage()
+	return n.runSteps(localSteps)
+}
+
+// chooseSandboxes finds out how this machine lets the node isolate and limit its tasks.
+func (n *Node) chooseSandboxes() (err error) {
 	if n.tun, err = n.chooseTUN(sandbox.Check); err != nil {
 		return err
 	}
 	n.checkContainers(sandbox.CheckContainersWith)
 	n.cfg.Test.Isolated = n.isolatesTest()
-	defer n.findDamage()
-	return n.buildParts()
+	n.cgroup = cgroup.Find("/proc/self")
+	return nil
 }
 
-// build creates the subsystems that live as long as the process.
-func (n *Node) build() (err error) {
-	if err := n.buildLocal(); err != nil {
-		return err
+// clusterConfig returns the options of the control plane, for a start, for its check and for a restore.
+func clusterConfig(cfg *config.Config, stateDir, socket string) cluster.Config {
+	version, _, _ := buildinfo.Read()
+	return cluster.Config{
+		StateDir: stateDir, ControlSocket: socket, Hostname: cfg.Hostname, EngineVersion: version, Resources: cfg.Resources,
+		ListenAddr: cfg.ListenAddr, AdvertiseAddr: cfg.AdvertiseAddr,
+		AdvertiseInterface: cfg.AdvertiseInterface, AdvertiseName: cfg.AdvertiseName,
+		DataPathAddr: cfg.DataPathAddr, DataPathPort: cfg.DataPathPort,
+		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, Availability: cfg.Availability,
+		DefaultAddrPool: cfg.DefaultAddrPool, SubnetSize: cfg.SubnetSize,
+		AnyPort: cfg.Test.Isolated, ForTests: cfg.Test.Active(), Log: cfg.Log,
 	}
+}
+
+// openCluster creates the control plane, and the parts that only a member of a swarm has.
+func (n *Node) openCluster() (err error) {
 	n.openFlowLog()
 	n.volumeAgent = n.newVolumeAgent()
-	pool := n.cfg.DefaultAddrPool
-	if n.cfg.JoinAddr == "" && !statedir.HasSwarmState(n.dirs.ClusterDir()) {
-		pool = n.overlay.NewSwarmPool(pool)
+	cfg := clusterConfig(&n.cfg, n.dirs.ClusterDir(), n.paths.SwarmSocket)
+	cfg.Labels = n.engineLabels()
+	if cfg.JoinAddr == "" && !statedir.HasSwarmState(cfg.StateDir) {
+		cfg.DefaultAddrPool = n.overlay.NewSwarmPool(cfg.DefaultAddrPool)
 	}
-	version, _, _ := buildinfo.Read()
-	n.swarm.membership = n.current
-	n.cluster, err = cluster.New(cluster.Config{
-		StateDir: n.dirs.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
-		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
-		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
-		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
-		Protocols: map[string]func(net.Conn){
-			relay.Protocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest, access.Protocol: n.overlay.AcceptRules,
-		},
-		LeaseOwners: gateway.NewLeaseOwners().Of, Invitations: n.invitationNames,
-		Warnings:     n.warningsForManagers,
-		DiskFails:    func() bool { return len(n.diskWarnings()) > 0 },
-		Volumes:      n.volumeFinder(),
-		Copier:       n.volumeCopier(),
-		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
-		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
-		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
-		Tasks: n.tasks.Services(), MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
-		FallbackPorts: n.overlay.FallbackPorts,
-		AnyPort:       n.cfg.Test.Isolated,
-		ForTests:      n.cfg.Test.Active(),
-		CheckTask:     n.tasks.CheckNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
-	})
+	n.cluster, err = cluster.New(cfg, host{n}, n.swarm, n.tasks.Services(), n.volumeFinder(), n.volumeCopier())
 	if err != nil {
 		return err
 	}
-	n.overlay.Swarm, n.overlay.Control, n.overlay.Policy = n.cluster, n.cluster, n.cluster
-	n.overlay.Invitations, n.proxies.Replace = n.invitationNames, n.replace
-	n.channel, n.overlay.TakeTLS = n.newChannel(), n.takeGranted
-	n.overlay.Leaser = leaser{n.cluster}
+	// The overlay and the proxies get these only now, because the control plane needs the tasks, which need them.
+	n.overlay.Swarm, n.proxies.Replace = leaser{n.cluster}, n.replace
+	n.channel = n.newChannel()
 	n.sandboxd, err = n.tasks.Listen()
 	return err
 }
 
-// buildParts opens the node's parts, each after those that it uses.
-func (n *Node) buildParts() (err error) {
-	n.cgroup = cgroup.Find("/proc/self")
+// openNetworks creates the overlay and the proxies.
+func (n *Node) openNetworks() (err error) {
 	if n.overlay, err = overlay.Open(&n.cfg, n.dirs.RunDir, n.events); err != nil {
 		return err
 	}
 	n.overlay.FlowFile = statedir.FlowFile(n.paths.RuntimeDir)
 	n.flowsMark, _ = statedir.MarkInUse(filepath.Dir(n.overlay.FlowFile), 0) // the data plane reports a missing directory
-	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir); err != nil {
-		return err
-	}
+	n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir)
+	return err
+}
+
+func (n *Node) openImages() (err error) {
 	if n.images, err = images.Open(&n.cfg, n.dirs); err != nil {
 		return err
 	}
 	n.images.UnpackEarly()
+	return nil
+}
+
+// openTasks creates the runner of tasks and the store of containers.
+func (n *Node) openTasks() (err error) {
 	n.tasks, err = workload.New(workload.Config{
 		Node: &n.cfg, Folders: n.dirs, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
 		Cgroup: n.cgroup, Events: n.events,

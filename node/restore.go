@@ -144,10 +144,7 @@ func (j *restoreJob) restoreSwarm(dir, unlockKey string) (err error) {
 	if j.placement, err = swarm.PlaceVolumes(unlockKey, own, copies); err != nil {
 		return err
 	}
-	return swarm.Restore(cluster.Config{
-		StateDir: dir, ListenAddr: j.cfg.ListenAddr, AdvertiseAddr: j.cfg.AdvertiseAddr,
-		AdvertiseInterface: j.cfg.AdvertiseInterface, AdvertiseName: j.cfg.AdvertiseName, DataPathAddr: j.cfg.DataPathAddr,
-	}, unlockKey)
+	return swarm.Restore(clusterConfig(j.cfg, dir, ""), unlockKey)
 }
 
 func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {

@@ -118,13 +118,8 @@ func (n *Node) adoptRuntimeDir() {
 
 // running returns the subsystems that were started.
 func (s *subsystems) running() []*subsystem.Subsystem {
-	var list []*subsystem.Subsystem
-	for _, one := range []*subsystem.Subsystem{s.swarm, s.membership, s.sandboxes, s.names, s.api} {
-		if one != nil {
-			list = append(list, one)
-		}
-	}
-	return list
+	all := []*subsystem.Subsystem{s.swarm, s.membership, s.sandboxes, s.names, s.api}
+	return slices.DeleteFunc(all, func(one *subsystem.Subsystem) bool { return one == nil })
 }
 
 // undoJoin leaves a swarm that the node has joined but whose networks it cannot serve,

@@ -12,7 +12,8 @@ import (
 // must not return then: it would call the manager a worker.
 func TestReadyWithSwarm(t *testing.T) {
 	dir := t.TempDir()
-	c, err := cluster.New(cluster.Config{StateDir: filepath.Join(dir, "swarm"), ControlSocket: filepath.Join(dir, "run", "s")})
+	cfg := cluster.Config{StateDir: filepath.Join(dir, "swarm"), ControlSocket: filepath.Join(dir, "run", "s")}
+	c, err := cluster.New(cfg, nil, nil, nil, nil, nil) // it never runs
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -79,6 +79,9 @@ func (r *Roster) Verified(nodeID string) (static, record [32]byte, ok bool) {
 	return st.Static, st.Record, ok
 }
 
+// IsManager reports whether a node has proven in its last handshake that it is a manager.
+func (r *Roster) IsManager(nodeID string) bool { return r.engine.IsManager(nodeID) }
+
 // Remove closes the sessions with nodes that were removed from the swarm, and allows no new ones. It returns
 // those that it did not know to be removed.
 func (r *Roster) Remove(nodeIDs []string) (news []string) {

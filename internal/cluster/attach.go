@@ -81,18 +81,13 @@ func newAttachments(l *localNode) *attachments {
 func (a *attachments) AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error) {
 	explainLeader := a.leaderExplainer(ctx)
 	att, err := a.attachNetwork(ctx, containerID, target, addrs)
-	if isNotFound(err) && a.isHostNetwork(target) {
+	if isNotFound(err) && a.host.IsHostNetwork(target) {
 		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates a network that all programs can use"))
 	}
 	if err != nil {
 		return model.Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, explainLeader(err)) //nolint:staticcheck // Docker's words
 	}
 	return att, nil
-}
-
-// isHostNetwork reports whether target is a network of this machine alone.
-func (l *localNode) isHostNetwork(target string) bool {
-	return l.cfg.HostNetwork != nil && l.cfg.HostNetwork(target)
 }
 
 func (a *attachments) attachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error) {
@@ -427,7 +422,7 @@ func (ac *attachmentController) assign() error {
 		return nil
 	}
 	if ac.set.add(att) {
-		ac.set.cfg.Hooks.AttachmentAssigned(att)
+		ac.set.hooks.AttachmentAssigned(att)
 	}
 	if waits {
 		w.result <- attachResult{att, nil}
@@ -459,7 +454,7 @@ func (ac *attachmentController) Close() error { return nil }
 func (ac *attachmentController) end() error {
 	ac.ended.Store(true)
 	if ac.set.remove(ac.task.ID) {
-		ac.set.cfg.Hooks.AttachmentRemoved(ac.task.ID)
+		ac.set.hooks.AttachmentRemoved(ac.task.ID)
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func TestRestoreLockedFollower(t *testing.T) {
 	follower.kill()
 
 	cfg := testConfig(t, "127.0.0.4", testPort(t))
-	cfg.StateDir, cfg.Labels = filepath.Join(t.TempDir(), "restored"), withTasks
+	cfg.StateDir = filepath.Join(t.TempDir(), "restored")
 	for wrong, want := range map[string]string{"": "--unlock-key-file", "SWMKEY-1-AAAA": "not the key"} {
 		if err := b.Restore(cfg, wrong); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with key %q: %v", wrong, err)

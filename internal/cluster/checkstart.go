@@ -1,15 +1,12 @@
 package cluster
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
 	"os"
 	"time"
-
-	"github.com/moby/swarmkit/v2/api/genericresource"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/tcp/listeners"
@@ -18,51 +15,26 @@ import (
 // CheckStart returns the error with which a node would fail to start once the process pid, which runs in its state
 // directory, has ended. It changes nothing, and asks no manager. With anew the node is going to discard its state.
 func CheckStart(cfg Config, anew bool, pid int, gossipPort uint16) error {
-	if _, err := genericresource.Parse(cfg.Resources); err != nil {
-		return fmt.Errorf("--node-generic-resource: %w", err)
-	}
-	if err := cmp.Or(checkDataPathPort(uint32(cfg.DataPathPort)), checkAddrPool(cfg.DefaultAddrPool, cfg.SubnetSize)); err != nil {
+	if err := cfg.check(); err != nil {
 		return err
 	}
 	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: &stateDir{path: cfg.StateDir}})
-	if anew || !statedir.HasSwarmState(cfg.StateDir) {
-		return c.checkFirstStart()
-	}
-	if err := c.state.checkInUse(); err != nil {
-		return err
-	}
-	sc, err := c.state.load()
-	if err != nil {
-		return err
-	}
-	c.takeJoinOption(&sc)
-	if err := cmp.Or(sc.resume(&c.cfg, c.towards(sc)), sc.completeAddrs()); err != nil {
-		return err
-	}
-	if sc.offline || c.state.isWorker() { // it may roam, and then needs none of the ports
-		return nil
-	}
-	return sc.checkPorts(pid, gossipPort)
-}
-
-// checkFirstStart is CheckStart for a node that is in no swarm.
-func (c *Cluster) checkFirstStart() error {
 	c.control.Lock()
 	defer c.control.Unlock()
 	if c.staysOutsideLocked() {
 		return nil
 	}
-	var sc startConfig
-	if c.cfg.JoinAddr != "" {
-		sc.joinAddr = statedir.ManagerAddr(c.cfg.JoinAddr)
-		if err := checkToken(c.cfg.JoinToken); err != nil {
+	restored := !anew && statedir.HasSwarmState(cfg.StateDir)
+	if restored {
+		if err := c.state.checkInUse(); err != nil {
 			return err
 		}
-	} else if last, err := c.state.load(); err == nil && last.Expelled {
-		return errRemoved
 	}
-	c.overrideAddrs(&sc)
-	return sc.completeAddrs()
+	sc, err := c.planStart(restored)
+	if err != nil || !restored || sc.offline || c.state.isWorker() { // a node that may roam needs none of the ports
+		return err
+	}
+	return sc.checkPorts(pid, gossipPort)
 }
 
 // checkInUse is CheckState for the directory of a running node.

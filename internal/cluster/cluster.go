@@ -1,11 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -21,11 +21,8 @@ import (
 	"github.com/moby/swarmkit/v2/api/genericresource"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/cluster/spec"
 	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/policy"
 )
 
 const (
@@ -43,8 +40,7 @@ const (
 	maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 )
 
-// A Config has the settings of a Cluster. StateDir, ControlSocket and Hooks are
-// required.
+// A Config has the settings of a Cluster. StateDir and ControlSocket are required.
 type Config struct {
 	// StateDir is for this package alone: New creates it with mode 0700, and leaving
 	// the swarm empties it. A manager's raft log takes 16 MB there from the start.
@@ -89,105 +85,25 @@ type Config struct {
 	DefaultAddrPool []netip.Prefix
 	SubnetSize      uint32
 
-	// Protocols are served on a manager's port beside SwarmKit, by their ALPN names. A
-	// handler owns its connection, from which nothing was read, and must not block.
-	Protocols map[string]func(net.Conn) `json:"-"`
-	// Warnings returns this node's health warnings for the managers; may be nil. It is
-	// called every 20 s, and a changed result opens a new session.
-	Warnings func() []string `json:"-"`
-	// DiskFails reports whether Warnings would have a warning about a disk; may be nil. It is called every few seconds.
-	DiskFails func() bool `json:"-"`
-
-	Hooks Hooks
-	Trust TrustHooks // may be nil
-	// Services learns of the swarm's services while this node is a manager; may be
-	// nil.
-	Services ServiceHooks
-	// Tasks runs the tasks of services. Without it this node rejects tasks and the
-	// creation of services.
-	Tasks TaskRunner
-	// CheckPorts returns why this node cannot publish ports. A manager calls it before
-	// it creates a service with such ports; may be nil.
-	CheckPorts func([]directory.Port) error `json:"-"`
-	// FallbackPorts returns this node's fallback ports, so that a manager can say which ones a request moves; may be nil.
-	FallbackPorts func() directory.FallbackMachine `json:"-"`
 	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
 	AnyPort bool
 	// ForTests says that the swarm is that of "ovnd test".
 	ForTests bool
-	// Volumes asks the swarm's nodes for their volumes, and Copier moves volumes between them. Both may be nil.
-	Volumes model.VolumeFinder `json:"-"`
-	Copier  model.VolumeCopier `json:"-"`
-	// MayManage returns why a node cannot become a manager; may be nil.
-	MayManage func(nodeID string) error `json:"-"`
-	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the
-	// swarm's invitations. Both may be nil.
-	LeaseOwners func([]model.Record, []model.Lease) map[string]*policy.Owner `json:"-"`
-	Invitations func() []string                                              `json:"-"`
-	// HostNetwork reports whether a name or ID is that of a network of this machine alone,
-	// such as one of driver bridge; may be nil.
-	HostNetwork func(target string) bool `json:"-"`
-	// PinImage is called on a manager for an image without a digest, and returns the
-	// image that the service will use: one with a digest runs as a container, any other
-	// is a program of the nodes. notice is for the user. An error fails the request.
-	// The exception is ErrNoImage in a swarm with Docker nodes, because these may have
-	// the image. Nil: images are not pinned.
-	PinImage func(context.Context, spec.ImageRequest) (image, notice string, err error) `json:"-"`
-	// CheckTask returns all reasons why this node cannot run a task. A manager calls it
-	// before it creates or changes a service that only this node can run; nil: no
-	// check. The task has no ID, networks, ports and files.
-	CheckTask func(*model.Task) error `json:"-"`
-	Log       *slog.Logger            // nil: slog.Default
+	Log      *slog.Logger // nil: slog.Default
 }
 
-// Hooks tell the node what the swarm decided. SwarmKit's goroutines call them, each
-// method from one goroutine at a time. They must not block for long, nor call Init,
-// Join, Leave or Run.
-type Hooks interface {
-	// Keys delivers all of the swarm's symmetric keys, initially and after each
-	// rotation. The callee owns the slices.
-	Keys([]Key)
-	// NodeConfigured delivers what the swarm allocated to this node, initially and
-	// after each change.
-	NodeConfigured(NodeState)
-	// AttachmentAssigned delivers a new network attachment, once for each task while
-	// this process runs.
-	AttachmentAssigned(model.Attachment)
-	// AttachmentRemoved reports the end of an attachment: it was detached, the swarm
-	// removed it, or the node stops.
-	AttachmentRemoved(taskID string)
-	// Left reports that this node is no longer in a swarm: its keys, networks and
-	// peers are invalid.
-	Left()
-}
-
-// A Key is one of the swarm's symmetric keys.
-type Key struct {
-	Subsystem string // SubsystemGossip or SubsystemIPsec
-	Tag       uint64 // Lamport time: a newer key has a higher one
-	Key       []byte // 16 bytes
-}
-
-// Subsystems of a Key, by SwarmKit's names.
-const (
-	SubsystemGossip = "networking:gossip"
-	SubsystemIPsec  = "networking:ipsec"
-)
-
-// A NodeState is what the managers allocated to this node.
-type NodeState struct {
-	NodeID       string
-	DataPathPort uint16 // of VXLAN, UDP
-	// LoadBalancers has this node's own address on each network with tasks here, and
-	// on the ingress network.
-	LoadBalancers []LoadBalancer
-}
-
-// A LoadBalancer is this node's own endpoint on a network (Docker's
-// lb-<network> and ingress-sbox).
-type LoadBalancer struct {
-	Network model.Network
-	Addr    netip.Prefix // with the subnet's length
+// check returns an error if an option is invalid.
+func (cfg *Config) check() error {
+	if n := len(cfg.ControlSocket); n > maxSocketPath {
+		return fmt.Errorf("socket path %s has %d bytes, but the path of a unix socket can have at most %d: choose a shorter --state-dir", cfg.ControlSocket, n, maxSocketPath)
+	}
+	if err := cmp.Or(checkDataPathPort(uint32(cfg.DataPathPort)), checkAddrPool(cfg.DefaultAddrPool, cfg.SubnetSize)); err != nil {
+		return err
+	}
+	if _, err := genericresource.Parse(cfg.Resources); err != nil {
+		return fmt.Errorf("--node-generic-resource: %w", err)
+	}
+	return nil
 }
 
 // A Cluster is a node's control plane. Its methods are safe for concurrent use once
@@ -245,32 +161,24 @@ func compose(l *localNode) *Cluster {
 
 // New opens the state directory and returns a Cluster for Run. It binds no ports.
 // Close releases a Cluster that is never run. A process can have one at a time.
-func New(cfg Config) (*Cluster, error) {
+// finder asks the swarm's nodes for their volumes, and copier moves volumes between them.
+func New(cfg Config, host Host, hooks Hooks, tasks TaskRunner, finder model.VolumeFinder, copier model.VolumeCopier) (*Cluster, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.Default()
 	}
 	if cfg.Hostname == "" {
 		cfg.Hostname, _ = os.Hostname()
 	}
-	if n := len(cfg.ControlSocket); n > maxSocketPath {
-		return nil, fmt.Errorf("socket path %s has %d bytes, but the path of a unix socket can have at most %d: choose a shorter --state-dir", cfg.ControlSocket, n, maxSocketPath)
-	}
-	if err := checkDataPathPort(uint32(cfg.DataPathPort)); err != nil {
-		return nil, err
-	}
-	if err := checkAddrPool(cfg.DefaultAddrPool, cfg.SubnetSize); err != nil {
-		return nil, err
-	}
-	if _, err := genericresource.Parse(cfg.Resources); err != nil {
-		return nil, fmt.Errorf("--node-generic-resource: %w", err)
-	}
-	if err := swarmkithooks.Check(); err != nil {
+	if err := cmp.Or(cfg.check(), swarmkithooks.Check()); err != nil {
 		return nil, err
 	}
 	if !inProcess.CompareAndSwap(false, true) {
 		return nil, errors.New("this process already has a Cluster, and cannot have a second one")
 	}
-	c, err := newCluster(cfg)
+	c, err := newCluster(&localNode{
+		cfg: cfg, log: cfg.Log, host: host, hooks: hooks, taskRunner: tasks, finder: finder, copier: copier,
+		changed: make(chan struct{}),
+	})
 	if err != nil {
 		inProcess.Store(false)
 	}
@@ -280,21 +188,22 @@ func New(cfg Config) (*Cluster, error) {
 // inProcess is set while the process has a Cluster.
 var inProcess atomic.Bool
 
-func newCluster(cfg Config) (*Cluster, error) {
-	if err := privateDir(filepath.Dir(cfg.ControlSocket)); err != nil {
+func newCluster(l *localNode) (*Cluster, error) {
+	if err := privateDir(filepath.Dir(l.cfg.ControlSocket)); err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
 	}
-	state, err := openState(cfg.StateDir)
+	state, err := openState(l.cfg.StateDir)
 	if err != nil {
 		return nil, err
 	}
 	installHooks()
-	if err := state.repair(cfg.Log); err != nil {
+	if err := state.repair(l.log); err != nil {
 		state.close()
 		return nil, err
 	}
-	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
-	routeLogs(cfg.Log, c.sessionFailed)
+	l.state = state
+	c := compose(l)
+	routeLogs(l.log, c.sessionFailed)
 	active.Store(c)
 	return c, nil
 }
@@ -333,13 +242,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
 	wg.Go(func() { c.watchCertificate(runCtx) })
-	if c.cfg.Trust != nil {
-		wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
-		wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })
-	}
-	if c.cfg.Services != nil {
-		wg.Go(func() { (&serviceWatcher{localNode: c.localNode}).run(runCtx) })
-	}
+	wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
+	wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })
+	wg.Go(func() { (&serviceWatcher{localNode: c.localNode}).run(runCtx) })
 
 	c.mu.Lock()
 	c.askedCtx, c.runCtx = ctx, runCtx

@@ -145,9 +145,6 @@ func TestCreateRefused(t *testing.T) {
 	if err := n.call(request{Op: "rm", Target: "nosuch"}, nil); err != "network nosuch not found" {
 		t.Errorf("rm nosuch: %q", err)
 	}
-	if err := n.call(request{Op: "service", Service: testService("s", "sleep", 1)}, nil); !strings.HasPrefix(err, "services are not supported") {
-		t.Errorf("service: %q", err)
-	}
 }
 
 // If the address pool is exhausted, the error says so, and no incomplete network

@@ -66,7 +66,7 @@ type taskController struct {
 
 func newTaskController(e *executor, t *swarmapi.Task, task *model.Task) *taskController {
 	tc := &taskController{
-		e: e, api: t, task: task, runner: e.c.cfg.Tasks,
+		e: e, api: t, task: task, runner: e.c.taskRunner,
 		busy: make(chan struct{}, 1), known: make(chan struct{}),
 	}
 	tc.ctx, tc.cancel = context.WithCancel(context.Background())

@@ -29,7 +29,7 @@ type restartedNode struct {
 func newRestartedNode(t *testing.T) *restartedNode {
 	n := &restartedNode{t: t, joined: make(chan struct{}), calls: make(chan string, 100)}
 	n.fakeRunner = newFakeRunner(t.TempDir(), func(_ string, data any) { n.calls <- data.(taskEvent).Op })
-	n.c = compose(&localNode{cfg: Config{Tasks: n, StateDir: t.TempDir()}, log: slog.Default(), changed: make(chan struct{})})
+	n.c = compose(&localNode{taskRunner: n, cfg: Config{StateDir: t.TempDir()}, log: slog.Default(), changed: make(chan struct{})})
 	if err := os.WriteFile(n.file("t1"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -191,30 +190,9 @@ func (w *credentialsWatcher) refresh() {
 		w.seen, w.failed = stamp, ""
 		if !fresh.equal(w.told) {
 			w.told = fresh
-			w.cfg.Trust.CredentialsChanged(fresh.Credentials)
+			w.hooks.CredentialsChanged(fresh.Credentials)
 		}
 	}
-}
-
-// TrustHooks report the data on which encrypted networks depend: this node's
-// credentials and the removed nodes. As with [Hooks], the calls of each method come one
-// at a time. After Hooks.Left no call comes for the swarm that was left.
-type TrustHooks interface {
-	// CredentialsChanged delivers this node's credentials, initially and within two
-	// seconds after each change.
-	CredentialsChanged(crypto.Credentials)
-	// NodesRemoved delivers all nodes that were removed from the swarm, each with the
-	// expiry of its certificate (zero: unknown): initially, if there are any, and after
-	// each change. Only managers get this call. The callee owns the map.
-	NodesRemoved(map[string]time.Time)
-	// DockerNodeRemoved delivers the address of a Docker node that a user of this manager has removed. Gossip does not
-	// know the IDs of such nodes.
-	DockerNodeRemoved(netip.Addr)
-
-	// Reached returns the addresses of the members in gossip. It and IsRevoked may be called at any time.
-	Reached() []netip.Addr
-	// IsRevoked reports whether gossip has a manager's signature on the removal of a node.
-	IsRevoked(nodeID string) bool
 }
 
 // A removedWatcher reports removed nodes to TrustHooks.
@@ -234,7 +212,7 @@ func (w *removedWatcher) follow(ctx context.Context, conn *grpc.ClientConn) erro
 			return err
 		}
 		reported = maps.Clone(removed)
-		w.whileMember(func() { w.cfg.Trust.NodesRemoved(removed) })
+		w.whileMember(func() { w.hooks.NodesRemoved(removed) })
 		return nil
 	})
 }

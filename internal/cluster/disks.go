@@ -62,7 +62,7 @@ func (r *diskReporter) report(cc *grpc.ClientConn, sessionID string) error {
 		return nil
 	}
 	e := r.executor.Load()
-	if fails := e.c.cfg.DiskFails; fails != nil && !fails() && diskWarning(recorded.Engine.Labels) == "" {
+	if !e.c.host.DiskFails() && diskWarning(recorded.Engine.Labels) == "" {
 		return nil // without building all labels and warnings
 	}
 	next := recorded.Copy() // the agent adds other fields to the executor's description

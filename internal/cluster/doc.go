@@ -6,7 +6,7 @@
 // swarm routes, manages services and networks, and attaches this node's sandboxes
 // to networks:
 //
-//	c, err := cluster.New(cluster.Config{StateDir: dir, ControlSocket: socket, Hooks: hooks})
+//	c, err := cluster.New(cluster.Config{StateDir: dir, ControlSocket: socket}, host, hooks, tasks, finder, copier)
 //	if err != nil {
 //		return err
 //	}
@@ -14,15 +14,15 @@
 //	<-c.Ready()
 //	id, warning, err := c.CreateNetwork(ctx, network.CreateRequest{Name: "web"})
 //
-//	 Hooks, TrustHooks, TaskRunner (implemented by package node)
+//	 Hooks, TaskRunner, Host (implemented by package node)
 //	          ^ keys, load-balancer addresses, attachments; tasks
 //	          |
 //	executor ---- agent ----- dispatcher of a manager, TCP 2377
 //	          \
 //	           Cluster --- control API of the local manager, unix socket
 //
-// The swarm's decisions reach the node through [Hooks], [TrustHooks],
-// [ServiceHooks] and [TaskRunner]. The node requests and releases addresses with
+// The swarm's decisions reach the node through [Hooks] and [TaskRunner], and the
+// Cluster asks its [Host] about the machine. The node requests and releases addresses with
 // [Cluster.AttachNetwork] and [Cluster.DetachNetwork]. The package does not know
 // packets, gossip or processes.
 //

@@ -77,7 +77,7 @@ func (k *balancerKeeper) applyLocked(c *Cluster) {
 		}
 	}
 	k.applied = st.LoadBalancers
-	c.cfg.Hooks.NodeConfigured(st)
+	c.hooks.NodeConfigured(st)
 }
 
 // delaysOn reports whether a task on a network may have some of its drain delay left.

@@ -15,7 +15,7 @@ import (
 func TestDeletedTaskStaysOwner(t *testing.T) {
 	s := store.NewMemoryStore(nil)
 	defer s.Close()
-	r := &policyReader{cfg: &Config{}}
+	r := &policyReader{host: fakeHost{}}
 	s.View(r.readAll)
 	write := func(event any, change func(store.Tx) error) {
 		if err := s.Update(change); err != nil {

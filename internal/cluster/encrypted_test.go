@@ -32,12 +32,8 @@ func (e dockerExecutor) Describe(ctx context.Context) (*swarmapi.NodeDescription
 }
 
 // dockerMain runs a SwarmKit node without ovnd.
-func dockerMain(ctx context.Context, cfg Config, write func(int, string, error, any)) int {
+func dockerMain(ctx context.Context, c *Cluster, write func(int, string, error, any)) int {
 	err := func() error {
-		c, err := New(cfg)
-		if err != nil {
-			return err
-		}
 		defer c.Close()
 		sc, _, err := c.firstConfigLocked()
 		if err != nil {

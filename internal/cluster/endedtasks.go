@@ -11,9 +11,9 @@ import (
 
 // reportEndedTasks calls the hooks if the tasks differ from those of the last call.
 func (r *reaper) reportEndedTasks(ids []string) {
-	if hooks := r.cfg.Services; hooks != nil && !slices.Equal(ids, r.ended) {
+	if !slices.Equal(ids, r.ended) {
 		r.ended = ids
-		r.whileMember(func() { hooks.TasksEnded(ids) })
+		r.whileMember(func() { r.hooks.TasksEnded(ids) })
 	}
 }
 

@@ -34,8 +34,6 @@ var (
 	errNoLeader        = unavailable(`The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.`)
 	errNotLocked       = errdefs.Conflict(errors.New("swarm is not locked"))
 	errWrongUnlockKey  = errdefs.InvalidParameter(errors.New("swarm could not be unlocked: invalid key provided"))
-
-	errNoServices = errdefs.NotImplemented(errors.New("services are not supported by this version of ovnd: use `ovnd run` to start a process on a network"))
 )
 
 func unavailable(text string) error { return errdefs.Unavailable(errors.New(text)) }

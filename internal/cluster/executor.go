@@ -82,9 +82,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 		labels[spec.LabelPortStart] = "0"
 	}
 	labels[spec.LabelUlimits] = ownUlimits()
-	if e.c.cfg.Warnings != nil {
-		setWarnings(labels, e.c.cfg.Warnings())
-	}
+	setWarnings(labels, e.c.host.Warnings())
 	engine := &swarmapi.EngineDescription{
 		EngineVersion: e.c.cfg.EngineVersion,
 		Labels:        labels,
@@ -159,7 +157,7 @@ func (e *executor) SetNetworkBootstrapKeys(keys []*swarmapi.EncryptionKey) error
 	for i, k := range keys {
 		out[i] = Key{Subsystem: k.Subsystem, Tag: k.LamportTime, Key: append([]byte(nil), k.Key...)}
 	}
-	e.c.cfg.Hooks.Keys(out)
+	e.c.hooks.Keys(out)
 	return nil
 }
 
@@ -174,9 +172,6 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 			// It started before the node restarted.
 			restored: t.Status.State >= swarmapi.TaskStateStarting,
 		}, nil
-	}
-	if e.c.cfg.Tasks == nil {
-		return nil, fmt.Errorf("this node runs ovnd without tasks: constrain the service with engine.labels.%s!=true", spec.LabelOvnd)
 	}
 	e.c.markIfStopped(t)
 	t = t.Copy()

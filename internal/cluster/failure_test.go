@@ -180,15 +180,15 @@ func TestOnePerProcess(t *testing.T) {
 	conf := func(name string) Config {
 		return Config{StateDir: filepath.Join(dir, name), ControlSocket: filepath.Join(dir, "run", "s")}
 	}
-	c, err := New(conf("a"))
+	c, err := New(conf("a"), nil, nil, nil, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := New(conf("b")); err == nil {
+	if _, err := New(conf("b"), nil, nil, nil, nil, nil); err == nil {
 		t.Error("a second Cluster was made")
 	}
 	c.Close()
-	c, err = New(conf("a"))
+	c, err = New(conf("a"), nil, nil, nil, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,12 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy"
 )
-
-// withTasks are the engine labels that give a child a fakeRunner.
-var withTasks = map[string]string{"test.tasks": "fake"}
 
 // A fakeRunner is a TaskRunner whose tasks behave as the name of their program
 // says:
@@ -278,7 +278,7 @@ func (r *fakeRunner) TaskLogs(ctx context.Context, id string, o model.LogOptions
 	return nil
 }
 
-// checkPorts is a Config.CheckPorts for a node on which port 8099 is in use, and each
+// checkPorts is an Admission.CheckPorts for a node on which port 8099 is in use, and each
 // port of an earlier call.
 func checkPorts() func([]directory.Port) error {
 	var mu sync.Mutex
@@ -329,3 +329,31 @@ func (r *fakeRunner) AwaitServing(_ context.Context, id string) bool {
 func (*fakeRunner) DrainDelay(string, bool) (least, most time.Duration) { return 0, 0 }
 
 func (*fakeRunner) DelayStop(context.Context, string, func(time.Duration)) error { return nil }
+
+// A fakeHost admits every request whose ports pass checkPorts, and has no warnings and no guests. As a
+// model.VolumeFinder it gets no answers, so only labels count.
+type fakeHost struct{ checkPorts func([]directory.Port) error }
+
+func (h fakeHost) CheckPorts(ports []directory.Port) error { return h.checkPorts(ports) }
+func (fakeHost) CheckTask(*model.Task) error               { return nil }
+func (fakeHost) FallbackPorts() directory.FallbackMachine  { return directory.FallbackMachine{} }
+func (fakeHost) IsHostNetwork(string) bool                 { return false }
+func (fakeHost) MayManage(string) error                    { return nil }
+func (fakeHost) Warnings() []string                        { return nil }
+func (fakeHost) DiskFails() bool                           { return false }
+func (fakeHost) Protocols() map[string]func(net.Conn)      { return nil }
+func (fakeHost) InvitationNames() []string                 { return nil }
+
+func (fakeHost) LeaseOwners([]model.Record, []model.Lease) map[string]*policy.Owner { return nil }
+
+func (fakeHost) PinImage(_ context.Context, req spec.ImageRequest) (image, notice string, err error) {
+	return req.Image, "", nil
+}
+
+func (fakeHost) FindVolumes(_ context.Context, nodeIDs []string, _ model.VolumeQuery) map[string]model.VolumeAnswer {
+	answers := make(map[string]model.VolumeAnswer)
+	for _, id := range nodeIDs {
+		answers[id] = model.VolumeAnswer{Err: errors.New("it is a fake")}
+	}
+	return answers
+}

@@ -132,9 +132,7 @@ func testService(name, program string, replicas uint64, args ...string) swarm.Se
 func taskNode(t *testing.T) *child {
 	t.Helper()
 	t.Parallel()
-	cfg := testConfig(t, "127.0.0.2", testPort(t))
-	cfg.Labels = withTasks
-	return startChild(t, cfg).ready()
+	return startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 }
 
 // tasks returns the tasks of a service for which match returns true, by ID.

@@ -99,22 +99,17 @@ func childMain(conf string) int {
 		_ = enc.Encode(m)
 	}
 	hooks := childHooks{func(event string, data any) { write(0, event, nil, data) }}
-	cfg.Hooks, cfg.Trust, cfg.Services = hooks, hooks, hooks
-	if maps.Equal(cfg.Labels, withTasks) {
-		cfg.Tasks = newFakeRunner(tasksDir(cfg), func(event string, data any) { write(0, event, nil, data) })
-		cfg.CheckPorts = checkPorts()
-	}
 	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer cancel()
-	if maps.Equal(cfg.Labels, asDocker) {
-		return dockerMain(ctx, cfg, write)
-	}
 	start := time.Now()
-	c, err := New(cfg)
+	c, err := New(cfg, fakeHost{checkPorts()}, hooks, newFakeRunner(tasksDir(cfg), hooks.send), fakeHost{}, nil)
 	if err != nil {
 		write(0, "exit", err, nil)
 		return 1
+	}
+	if maps.Equal(cfg.Labels, asDocker) {
+		return dockerMain(ctx, c, write)
 	}
 	go func() {
 		select {

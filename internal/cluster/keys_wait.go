@@ -74,20 +74,13 @@ func gossipAddr(n *swarmapi.Node) netip.Addr {
 	return addr
 }
 
-func (l *localNode) reached() []netip.Addr {
-	if hooks := l.cfg.Trust; hooks != nil {
-		return hooks.Reached()
-	}
-	return nil
-}
-
 // lacksLastKeys reports whether this leader has to wait for some node before the next rotation.
 func (l *localNode) lacksLastKeys(nodes []*swarmapi.Node) bool {
 	self := l.NodeID()
 	return len(awaited(nodes, func(n *swarmapi.Node) bool {
 		_, heard := l.heartbeats.Load(n.ID)
 		return heard || n.ID == self
-	}, l.reached())) > 0
+	}, l.hooks.Reached())) > 0
 }
 
 // AwaitedNodes returns the host names, by ID, of the nodes that are down, and for which the replacement of the swarm's
@@ -103,7 +96,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 		return nil
 	}
 	names := make(map[string]string)
-	for _, n := range awaited(nodes, inspect.IsPresumedUp, c.reached()) {
+	for _, n := range awaited(nodes, inspect.IsPresumedUp, c.hooks.Reached()) {
 		names[n.ID] = printable.Text(spec.Hostname(n))
 	}
 	return names
@@ -134,9 +127,8 @@ func (c *Cluster) ReplaceKeys(ctx context.Context) error {
 // removeRevoked removes the workers whose removal a restore has undone. The other nodes never take a removal back, so
 // their tasks would be out of reach.
 func (r *reaper) removeRevoked(ctx context.Context, ctl swarmapi.ControlClient, nodes []*swarmapi.Node) {
-	hooks := r.cfg.Trust
 	for _, n := range nodes {
-		if hooks == nil || n.Spec.DesiredRole != swarmapi.NodeRoleWorker || !hooks.IsRevoked(n.ID) {
+		if n.Spec.DesiredRole != swarmapi.NodeRoleWorker || !r.hooks.IsRevoked(n.ID) {
 			continue
 		}
 		if err := removeAndReplaceKeys(ctx, ctl, &swarmapi.RemoveNodeRequest{NodeID: n.ID, Force: true}); err == nil {

@@ -188,7 +188,7 @@ func (g *guestStore) adoptOwn(leases []model.Lease) {
 	for _, l := range leases {
 		att := model.Attachment{TaskID: ownLeaseTask + l.ID, Restored: true}
 		if strings.HasPrefix(l.Name, ownLeasePrefix+g.NodeID()+"-") && !g.attachments.known(att.TaskID) {
-			g.cfg.Hooks.AttachmentAssigned(att)
+			g.hooks.AttachmentAssigned(att)
 		}
 	}
 }

@@ -27,6 +27,13 @@ type localNode struct {
 	log   *slog.Logger
 	state *stateDir
 
+	// The arguments of New.
+	host       Host
+	hooks      Hooks
+	taskRunner TaskRunner
+	finder     model.VolumeFinder
+	copier     model.VolumeCopier
+
 	behindEntry atomic.Pointer[netip.Addr]  // see EntryLeadsTo
 	awaited     atomic.Pointer[string]      // see AwaitedAddr
 	raftFailure atomic.Pointer[raftFailure] // nil: none

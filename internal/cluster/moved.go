@@ -440,4 +440,4 @@ func (l *localNode) AwaitedAddr() (what string, isNeeded bool) {
 	return *awaited, !l.state.isWorker() && (l.hasGuests() || !l.isOnlyNode())
 }
 
-func (l *localNode) hasGuests() bool { return l.cfg.Invitations != nil && len(l.cfg.Invitations()) > 0 }
+func (l *localNode) hasGuests() bool { return len(l.host.InvitationNames()) > 0 }

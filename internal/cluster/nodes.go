@@ -110,10 +110,8 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 
 // checkPromotion returns an error if a node cannot be a manager.
 func (a *nodeAPI) checkPromotion(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) error {
-	if a.cfg.MayManage != nil {
-		if err := a.cfg.MayManage(n.ID); err != nil {
-			return errdefs.InvalidParameter(err)
-		}
+	if err := a.host.MayManage(n.ID); err != nil {
+		return errdefs.InvalidParameter(err)
 	}
 	return checkKnowsSlots(spec.NewSwarm(ctx, ctl), n)
 }
@@ -141,16 +139,12 @@ func (a *nodeAPI) RemoveNode(input string, force bool) error {
 }
 
 func (a *nodeAPI) reportDockerNode(ctx context.Context, ctl swarmapi.ControlClient, removed *swarmapi.Node) {
-	hooks := a.cfg.Trust
-	if hooks == nil {
-		return
-	}
 	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
 	if err != nil {
 		return // the new keys exclude it a little later
 	}
 	if addr := dockerAddr(removed, resp.Nodes); addr.IsValid() {
-		a.whileMember(func() { hooks.DockerNodeRemoved(addr) })
+		a.whileMember(func() { a.hooks.DockerNodeRemoved(addr) })
 	}
 }
 

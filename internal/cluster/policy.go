@@ -64,7 +64,7 @@ func (g *guestStore) followPolicy(ctx context.Context, node *raft.Node, report f
 		swarmapi.EventCreateNode{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{}, swarmapi.EventUpdateNetwork{},
 		swarmapi.EventCreateResource{}, swarmapi.EventUpdateResource{}, swarmapi.EventDeleteResource{})
 	defer cancel()
-	r := &policyReader{cfg: &g.cfg}
+	r := &policyReader{host: g.host}
 	s.View(r.readAll)
 	report(&policy.Change{Reset: true, State: r.take()})
 	for {
@@ -100,7 +100,7 @@ func (g *guestStore) followPolicy(ctx context.Context, node *raft.Node, report f
 // A policyReader derives the policy from the store. An event costs the reading of its object, or of a service with its
 // tasks, unless it changes which networks have rules.
 type policyReader struct {
-	cfg    *Config
+	host   Host
 	state  policy.State
 	change policy.State // since the last take
 
@@ -231,7 +231,7 @@ func (r *policyReader) readOwners(tx store.ReadTx) {
 	for _, id := range r.nodes {
 		r.setOwner(id, spec.OwnerOfNode(store.GetNode(tx, id)))
 	}
-	if r.cfg.LeaseOwners != nil && (r.guests.records == nil || len(r.guestEvents) > 0) {
+	if r.guests.records == nil || len(r.guestEvents) > 0 {
 		r.readGuests(tx)
 	}
 }
@@ -272,7 +272,7 @@ func (r *policyReader) readGuests(tx store.ReadTx) {
 	was := g.owners
 	g.recordList = slices.AppendSeq(g.recordList[:0], maps.Values(g.records))
 	g.leaseList = slices.AppendSeq(g.leaseList[:0], maps.Values(g.leases))
-	g.owners = r.cfg.LeaseOwners(g.recordList, g.leaseList)
+	g.owners = r.host.LeaseOwners(g.recordList, g.leaseList)
 	for id := range was {
 		if g.owners[id] == nil {
 			r.setOwner(id, nil)

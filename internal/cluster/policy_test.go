@@ -19,7 +19,7 @@ func TestPolicyChangesAddUp(t *testing.T) {
 	defer s.Close()
 	events, cancel := state.Watch(s.WatchQueue())
 	defer cancel()
-	follower := &policyReader{cfg: &Config{}}
+	follower := &policyReader{host: fakeHost{}}
 	s.View(follower.readAll)
 	known, random, withOwners := follower.take(), rand.New(rand.NewPCG(1, 2)), 0
 	for round := range 500 {
@@ -37,7 +37,7 @@ func TestPolicyChangesAddUp(t *testing.T) {
 		}
 		s.View(follower.readNoted)
 		known.Apply(follower.take())
-		fresh := &policyReader{cfg: &Config{}}
+		fresh := &policyReader{host: fakeHost{}}
 		s.View(fresh.readAll)
 		if got, want := jsonOf(t, known), jsonOf(t, fresh.state); got != want {
 			t.Fatalf("after round %d the changes add up to\n%s\nwant\n%s", round, got, want)

@@ -39,7 +39,7 @@ func (r *runner) removed() {
 	r.c.log.Error("the managers have removed this node from the swarm")
 	r.endMembership()
 	r.c.waitHooks()
-	r.c.cfg.Hooks.Left()
+	r.c.hooks.Left()
 	r.update(func(s *runnerState) { s.err = errRemoved })
 }
 

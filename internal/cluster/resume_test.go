@@ -30,7 +30,7 @@ func startedController(t *testing.T, c *Cluster, id string) exec.Controller {
 
 func TestAgentListsRunningTasks(t *testing.T) {
 	runner := newFakeRunner(t.TempDir(), func(string, any) {})
-	c := compose(&localNode{cfg: Config{Tasks: runner}, log: slog.Default()})
+	c := compose(&localNode{taskRunner: runner, log: slog.Default()})
 	asLeaderSees := func() func(string) bool {
 		md, _ := metadata.FromOutgoingContext(c.withRunningTasks(t.Context()))
 		return stillRuns(metadata.NewIncomingContext(t.Context(), md))
@@ -54,7 +54,7 @@ func TestAgentListsRunningTasks(t *testing.T) {
 // SwarmKit may have a call in progress that it never cancels: see doUntilStop.
 func TestShutdownEndsForgottenWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
+		c := compose(&localNode{taskRunner: newFakeRunner(t.TempDir(), func(string, any) {}), log: slog.Default()})
 		tc, forgotten := startedController(t, c, "t1"), make(chan error, 1)
 		go func() { forgotten <- tc.Wait(t.Context()) }()
 		synctest.Wait()

@@ -316,7 +316,7 @@ func (r *runner) prepareRun(ctx context.Context, sc startConfig) (*swarmnode.Con
 // become one, and needs no port then.
 func (r *runner) openPort(sc startConfig, node *swarmnode.Node) (*swarmPort, error) {
 	protocols := map[string]func(net.Conn){renewProtocol: r.c.acceptRenewal}
-	maps.Copy(protocols, r.c.cfg.Protocols)
+	maps.Copy(protocols, r.c.host.Protocols())
 	port := &swarmPort{addr: sc.ListenAddr, protocols: protocols, manager: node.Manager}
 	err := port.setOpen(!r.c.state.isWorker())
 	if err != nil && (sc.joinAddr == "" || statedir.HasSwarmState(r.c.state.path)) {

@@ -16,18 +16,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// ServiceHooks tell a manager's node which services the swarm has, including services
-// without tasks.
-type ServiceHooks interface {
-	// ServicesChanged delivers all services, sorted by ID, initially and soon after
-	// each change of their names or networks, and nil when this node is no longer a
-	// manager. Calls come one at a time. The callee owns the slice.
-	ServicesChanged([]ServiceNames)
-	// TasksEnded delivers the sorted result of [endedTasks] after each change, while this node is the leader, and nil
-	// afterwards.
-	TasksEnded(ids []string)
-}
-
 // ServiceNames are the names of a service.
 type ServiceNames struct {
 	ID, Name string
@@ -52,7 +40,7 @@ func (w *serviceWatcher) run(ctx context.Context) {
 	w.whileManager(ctx, "services", w.follow, func() {
 		if w.told != nil {
 			w.told = nil
-			w.cfg.Services.ServicesChanged(nil)
+			w.hooks.ServicesChanged(nil)
 		}
 	})
 }
@@ -66,7 +54,7 @@ func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) erro
 		}
 		if w.told == nil || !reflect.DeepEqual(services, w.told) {
 			w.told = services
-			w.whileMember(func() { w.cfg.Services.ServicesChanged(slices.Clone(services)) })
+			w.whileMember(func() { w.hooks.ServicesChanged(slices.Clone(services)) })
 		}
 		backoff.Sleep(ctx, servicesInterval)
 		return nil

@@ -272,7 +272,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 	})
 }
 
-// CreateService creates a service. Networks are given by name or ID. [Config.PinImage]
+// CreateService creates a service. Networks are given by name or ID. [Admission.PinImage]
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
 	defer a.lockFixedAddrs(&wanted)()
@@ -335,21 +335,16 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 // withOwnPorts returns a view of the swarm that also knows which ports this node's containers and other programs have.
 func (a *serviceAPI) withOwnPorts(ctx context.Context, ctl swarmapi.ControlClient) *spec.Swarm {
 	sw := spec.NewSwarm(ctx, ctl)
-	if a.cfg.FallbackPorts != nil {
-		sw.OwnPorts = func() (string, directory.FallbackMachine) { return a.NodeID(), a.cfg.FallbackPorts() }
-	}
+	sw.OwnPorts = func() (string, directory.FallbackMachine) { return a.NodeID(), a.host.FallbackPorts() }
 	return sw
 }
 
 // serviceSpec converts and checks the spec of a service.
 func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
-	if a.cfg.Tasks == nil {
-		return nil, nil, errNoServices
-	}
 	m := spec.Manager{
 		NodeID: a.NodeID(), Node: a.nodeDescription(),
-		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
-		Invitations: a.cfg.Invitations, Volumes: a.cfg.Volumes, ForTests: a.cfg.ForTests,
+		PinImage: a.host.PinImage, CheckPorts: a.host.CheckPorts, CheckTask: a.host.CheckTask, HostNetwork: a.host.IsHostNetwork,
+		Invitations: a.host.InvitationNames, Volumes: a.finder, ForTests: a.cfg.ForTests,
 	}
 	s, warnings, err := m.Service(ctx, sw, req)
 	if err != nil {

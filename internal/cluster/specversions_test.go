@@ -13,7 +13,7 @@ import (
 func TestLabelledVersions(t *testing.T) {
 	s := store.NewMemoryStore(nil)
 	defer s.Close()
-	reader := &policyReader{cfg: &Config{}}
+	reader := &policyReader{host: fakeHost{}}
 	s.View(reader.readAll)
 	service := &swarmapi.Service{ID: "web", SpecVersion: &swarmapi.Version{}}
 	service.Spec.Annotations.Name = "web"

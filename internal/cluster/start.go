@@ -73,42 +73,66 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 	if err != nil {
 		return sc, false, fmt.Errorf("state directory: %w", err)
 	}
-	if restored {
-		if sc, err = c.state.load(); err != nil {
-			return sc, true, err
-		}
-		c.takeJoinOption(&sc)
-		sc.joinAddr, sc.Joining = sc.Joining, ""
-		if err = sc.resume(&c.cfg, c.towards(sc)); err != nil {
-			return sc, true, err
-		}
-		if c.awaited.Store(new(sc.awaited)); sc.awaited != "" {
-			c.log.Warn("the node waits for an address", "address", sc.awaited)
-		}
-		if sc.former.IsValid() {
-			c.log.Info("the node's address has changed since its last run", "address", sc.AdvertiseAddr, "former", sc.former)
-		}
-	} else {
-		if last, err := c.state.load(); err == nil && last.Expelled && c.cfg.JoinAddr == "" {
-			return sc, false, fmt.Errorf("%w. To start a new swarm, remove %s", errRemoved, c.state.file(startFile))
-		}
-		// Remove what an interrupted first start left behind.
-		if err := c.clearStateLocked(); err != nil {
+	if sc, err = c.planStart(restored); err != nil {
+		return sc, restored, err
+	}
+	if !restored {
+		if err := c.clearStateLocked(); err != nil { // an interrupted first start may have left files
 			return sc, false, fmt.Errorf("state directory: %w", err)
 		}
-		sc.joinToken = c.cfg.JoinToken
-		if c.cfg.JoinAddr != "" {
-			if err := checkToken(sc.joinToken); err != nil { // check this first: users may have swapped token and address
-				return sc, false, err
-			}
-			sc.joinAddr, sc.JoinOption = statedir.ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
-		}
-		sc.DataPathPort = c.cfg.DataPathPort
-		sc.availability = c.cfg.Availability
-		sc.addrPool, sc.subnetSize = c.cfg.DefaultAddrPool, c.cfg.SubnetSize
-		c.overrideAddrs(&sc)
+		return sc, false, nil
 	}
-	return sc, restored, sc.completeAddrs()
+	if c.awaited.Store(new(sc.awaited)); sc.awaited != "" {
+		c.log.Warn("the node waits for an address", "address", sc.awaited)
+	}
+	if sc.former.IsValid() {
+		c.log.Info("the node's address has changed since its last run", "address", sc.AdvertiseAddr, "former", sc.former)
+	}
+	return sc, true, nil
+}
+
+// planStart returns the configuration of a start, from the state directory (restored) or else from Config. It changes
+// nothing, so [CheckStart] runs it too.
+func (c *Cluster) planStart(restored bool) (sc startConfig, err error) {
+	if restored {
+		sc, err = c.restoredConfig()
+	} else {
+		sc, err = c.newConfig()
+	}
+	if err == nil {
+		err = sc.completeAddrs()
+	}
+	return sc, err
+}
+
+// restoredConfig returns the saved configuration of a member, with the addresses that its machine has now.
+func (c *Cluster) restoredConfig() (startConfig, error) {
+	sc, err := c.state.load()
+	if err != nil {
+		return sc, err
+	}
+	c.takeJoinOption(&sc)
+	sc.joinAddr, sc.Joining = sc.Joining, ""
+	err = sc.resume(&c.cfg, c.towards(sc))
+	return sc, err
+}
+
+// newConfig returns the configuration of a node that starts or joins a swarm.
+func (c *Cluster) newConfig() (startConfig, error) {
+	sc := startConfig{
+		DataPathPort: c.cfg.DataPathPort, joinToken: c.cfg.JoinToken, availability: c.cfg.Availability,
+		addrPool: c.cfg.DefaultAddrPool, subnetSize: c.cfg.SubnetSize,
+	}
+	if c.cfg.JoinAddr != "" {
+		if err := checkToken(sc.joinToken); err != nil { // check this first: users may have swapped token and address
+			return sc, err
+		}
+		sc.joinAddr, sc.JoinOption = statedir.ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
+	} else if last, err := c.state.load(); err == nil && last.Expelled {
+		return sc, fmt.Errorf("%w. To start a new swarm, remove %s", errRemoved, c.state.file(startFile))
+	}
+	c.overrideAddrs(&sc)
+	return sc, nil
 }
 
 // takeJoinOption makes a new address in --join the entry of a member.
@@ -144,7 +168,7 @@ func (c *Cluster) renewAtStart(ctx context.Context, sc startConfig) error {
 	err := c.renewByManager(ctx, sc, token, patience)
 	if errors.Is(err, errRemoved) {
 		c.log.Warn("the managers have removed this node from the swarm: it joins as a new one")
-		c.cfg.Hooks.Left()
+		c.hooks.Left()
 		return c.forgetMembership()
 	}
 	// The certificate may only seem expired. Without a network, NTP cannot have set the clock yet.

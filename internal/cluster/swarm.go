@@ -289,7 +289,7 @@ func (c *Cluster) leave(ctx context.Context, force, remember bool) error {
 	c.mu.Unlock()
 	c.waitHooks()
 	err := c.clearStateLocked()
-	c.cfg.Hooks.Left()
+	c.hooks.Left()
 	return err
 }
 

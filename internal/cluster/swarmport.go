@@ -28,7 +28,7 @@ const (
 )
 
 // A swarmPort is a manager's TCP port, for one run of the SwarmKit node. It passes connections that
-// ask for one of Config.Protocols to their handlers, and all others to SwarmKit's gRPC server.
+// ask for one of [Host.Protocols] to their handlers, and all others to SwarmKit's gRPC server.
 //
 // SwarmKit opens a listener of its own, which cannot be replaced. It gets an unused port of the
 // loopback interface, and its server serves this port in addition.

@@ -136,7 +136,7 @@ func letters(r rune) rune {
 func TestStartPreparesAgain(t *testing.T) {
 	var ops []string
 	runner := newFakeRunner(t.TempDir(), func(_ string, data any) { ops = append(ops, data.(taskEvent).Op) })
-	c := compose(&localNode{cfg: Config{Tasks: runner}})
+	c := compose(&localNode{taskRunner: runner})
 	for state, want := range map[swarmapi.TaskState]string{
 		swarmapi.TaskStateAccepted: "prepare start",
 		swarmapi.TaskStateReady:    "prepare start",
@@ -170,7 +170,7 @@ func TestFailedTaskEnds(t *testing.T) {
 	} {
 		var ops []string
 		runner := newFakeRunner(t.TempDir(), func(_ string, data any) { ops = append(ops, data.(taskEvent).Op) })
-		tc, err := (&executor{c: compose(&localNode{cfg: Config{Tasks: runner}, log: slog.Default()})}).Controller(&swarmapi.Task{
+		tc, err := (&executor{c: compose(&localNode{taskRunner: runner, log: slog.Default()})}).Controller(&swarmapi.Task{
 			ID: image, Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: image}}},
 		})
 		if err != nil {
@@ -198,8 +198,7 @@ func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ignore := func(string, any) {}
 			runner := newFakeRunner(t.TempDir(), ignore)
-			cfg := Config{Tasks: runner, Hooks: childHooks{ignore}}
-			e := &executor{c: compose(&localNode{cfg: cfg, log: slog.Default(), changed: make(chan struct{})})}
+			e := &executor{c: compose(&localNode{taskRunner: runner, hooks: childHooks{ignore}, log: slog.Default(), changed: make(chan struct{})})}
 			tc, err := e.Controller(&swarmapi.Task{
 				ID: "t1", Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}},
 			})
@@ -228,7 +227,7 @@ func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
 // A restarted node does not know the tasks that ended before. Their status keeps its ports
 // and its time, which `service ps` shows.
 func TestEndedTaskKeepsStatus(t *testing.T) {
-	c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
+	c := compose(&localNode{taskRunner: newFakeRunner(t.TempDir(), func(string, any) {}), log: slog.Default()})
 	task := &swarmapi.Task{
 		ID: "t1", DesiredState: swarmapi.TaskStateShutdown,
 		Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}},
@@ -249,7 +248,7 @@ func TestEndedTaskKeepsStatus(t *testing.T) {
 
 // A task belongs to the swarm until the swarm removes it, finished or not.
 func TestHasTask(t *testing.T) {
-	c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
+	c := compose(&localNode{taskRunner: newFakeRunner(t.TempDir(), func(string, any) {}), log: slog.Default()})
 	task := &swarmapi.Task{ID: "t1", Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}}}
 	task.Status.State = swarmapi.TaskStateCompleted
 	tc, err := (&executor{c: c}).Controller(task)

@@ -13,7 +13,9 @@ import (
 
 // placeVolumeTasks keeps tasks with their volumes and stable slots while this node is the leader, until ctx ends.
 func (l *localNode) placeVolumeTasks(ctx context.Context) {
-	placer := volumes.Placer{Log: l.log, RaftNode: l.raftNode, Finder: l.cfg.Volumes, Copier: l.cfg.Copier, Renumber: l.renumberSlots, PlanAddrs: planSlotAddrs}
+	placer := volumes.Placer{
+		Log: l.log, RaftNode: l.raftNode, Finder: l.finder, Copier: l.copier, Renumber: l.renumberSlots, PlanAddrs: planSlotAddrs,
+	}
 	for {
 		if node := l.raftNode(); node != nil && node.IsLeader() {
 			placer.Lead(ctx, node)

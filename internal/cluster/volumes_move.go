@@ -89,7 +89,7 @@ func (j *moveJob) plan(ctx context.Context, decide func(store.ReadTx, volumes.Mo
 	// A node lists the volumes that no service has used only if it is asked for them by name. The plan may need more names.
 	err = errManagerNotReady
 	for asked, wanted := 0, []string{j.req.Volume}; len(wanted) > asked; {
-		j.req.Answers = j.cfg.Volumes.FindVolumes(ctx, ids, model.VolumeQuery{Names: wanted, All: true})
+		j.req.Answers = j.finder.FindVolumes(ctx, ids, model.VolumeQuery{Names: wanted, All: true})
 		j.view(func(tx store.ReadTx) { m, tasks, err = decide(tx, j.req) })
 		if asked = len(wanted); m != nil {
 			wanted = m.Names()
@@ -192,7 +192,7 @@ func (j *moveJob) fetchImages(ctx context.Context, nodeID string, tasks []*swarm
 			auth = c.PullOptions.RegistryAuth
 		}
 		if !fetched[c.Image] {
-			if err := j.cfg.Copier.FetchImage(ctx, nodeID, c.Image, auth); err != nil {
+			if err := j.copier.FetchImage(ctx, nodeID, c.Image, auth); err != nil {
 				return fmt.Errorf("node %s cannot get the image of %s: %w", j.names[nodeID], volumes.SlotName(t), err)
 			}
 		}
@@ -209,7 +209,7 @@ func (j *moveJob) copyPass(ctx context.Context, m *volumes.Move, pass int) (sent
 			return fmt.Sprintf("Pass %d over %s: %d files, %s read, %s sent", pass, v.Name, last.Files, units.HumanSize(float64(last.Bytes)), units.HumanSize(float64(last.Sent)))
 		}
 		sometimes := rate.Sometimes{Interval: progressInterval}
-		err := j.cfg.Copier.Copy(ctx, m.Source(v), m.Target(v), func(p model.CopyProgress) {
+		err := j.copier.Copy(ctx, m.Source(v), m.Target(v), func(p model.CopyProgress) {
 			last = p
 			sometimes.Do(func() { j.tell(types.VolumeEvent{Progress: describe()}) })
 		})
@@ -340,7 +340,7 @@ func (c *Cluster) RestoreVolume(ctx context.Context, req types.VolumeRestore, ar
 	if err != nil || req.DryRun {
 		return err
 	}
-	receipt, losses, err := c.cfg.Copier.Stage(ctx, archive, m.Target(m.Volumes[0]))
+	receipt, losses, err := c.copier.Stage(ctx, archive, m.Target(m.Volumes[0]))
 	if err != nil {
 		return fmt.Errorf("node %s: %w", j.names[m.To], err)
 	}

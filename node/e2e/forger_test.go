@@ -151,9 +151,16 @@ func readEpochs(file string) (epochs []crypto.Epoch, err error) {
 	return epochs, err
 }
 
+// noSessions are the sessions of a node that makes no handshakes.
+type noSessions struct{}
+
+func (noSessions) Alive(string) bool                                  { return false }
+func (noSessions) IsManager(string) bool                              { return false }
+func (noSessions) Verified(string) (static, record [32]byte, ok bool) { return static, record, false }
+
 // join takes part in gossip on the network.
 func (f *forger) join(cfg discovery.Config) (err error) {
-	if f.disc, err = discovery.New(cfg); err != nil {
+	if f.disc, err = discovery.New(cfg, noSessions{}); err != nil {
 		return err
 	}
 	st := f.identity.Statement()

@@ -66,7 +66,7 @@ func (a swarmAllocator) attach(ctx context.Context, req AttachRequest) (model.At
 		return a.Swarm.AttachNetwork(ctx, req.SandboxID, req.Target, []string{req.IP.String()})
 	}
 	if a.leases(req.Replace) {
-		id, err := a.Leaser.ServiceNetwork(ctx, req.Replace, req.Target)
+		id, err := a.Swarm.ServiceNetwork(ctx, req.Replace, req.Target)
 		if err != nil {
 			return model.Attachment{}, err
 		}
@@ -81,10 +81,10 @@ func (a swarmAllocator) detach(ctx context.Context, attachmentID string) error {
 	return a.Swarm.DetachNetwork(ctx, attachmentID)
 }
 
-func (a swarmAllocator) leases(replace string) bool { return replace != "" && a.Leaser != nil }
+func (a swarmAllocator) leases(replace string) bool { return replace != "" }
 
 func (a swarmAllocator) lease(ctx context.Context, networkID string) (model.Attachment, error) {
-	return a.Leaser.LeaseOwn(ctx, networkID)
+	return a.Swarm.LeaseOwn(ctx, networkID)
 }
 
 // A leasedBalancer is an address that the node has leased for its load balancer on a network. It

@@ -1,31 +1,18 @@
 package overlay_test
 
 import (
-	"context"
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/overlay/overlaytest"
 )
 
-// A leaser has only the method that a load balancer needs.
-type leaser struct {
-	overlay.Leaser
-	swarm *overlaytest.Swarm
-}
-
-func (l leaser) LeaseOwn(ctx context.Context, networkID string) (model.Attachment, error) {
-	return l.swarm.AttachNetwork(ctx, "", networkID, nil)
-}
-
 // The swarm may give the address to a task, so the load balancer has to leave it.
 func TestLostLeaseEndsBalancer(t *testing.T) {
-	o, m, swarm := overlaytest.Start(t, model.NewEventLog())
-	o.Leaser = leaser{swarm: swarm}
+	o, m, _ := overlaytest.Start(t, model.NewEventLog())
 	id := overlaytest.Network.ID
 	if _, err := m.Acquire(overlaytest.Network); err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.S
 // of the nodes on its networks, except for Docker's nodes.
 func (m *Membership) Hostnames() map[netip.Addr]string {
 	names := make(map[netip.Addr]string)
-	if m.overlay.Swarm != nil && m.overlay.Swarm.HasLeader() { // only on a manager; without a leader the request would wait for 20 s
+	if m.overlay.Swarm.HasLeader() { // only on a manager; without a leader the request would wait for 20 s
 		nodes, _ := m.overlay.Swarm.GetNodes(swarmbackend.NodeListOptions{})
 		addListedHostnames(names, nodes)
 	}

@@ -18,12 +18,9 @@ func (m *Membership) GossipAddr(nodeID string) (addr netip.AddrPort, ok bool) {
 	return netip.AddrPortFrom(node.VTEP, m.traverse.gossipPort), ok
 }
 
-// AcceptTLS implements discovery.Link. Connections that [Overlay.TakeTLS] leaves are the relay's.
+// AcceptTLS implements discovery.Link. Connections that [Host.TakeTLS] leaves are the relay's.
 func (t *traversal) AcceptTLS(conn net.Conn) {
-	if t.takeTLS != nil {
-		conn = t.takeTLS(conn)
-	}
-	if conn != nil {
+	if conn = t.host.TakeTLS(conn); conn != nil {
 		t.Traversal.AcceptTLS(conn)
 	}
 }

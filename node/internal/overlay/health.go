@@ -40,10 +40,8 @@ type health struct {
 // Warnings returns what is wrong with this node now, errors first. It waits for no other node.
 func (m *Membership) Warnings() []types.Warning {
 	h := health{Membership: m, names: m.announcedHostnames(), links: m.traverse.relay.Links(), found: []types.Warning{}}
-	if m.overlay.Control != nil {
-		h.checkConnection()
-		h.checkIdentity()
-	}
+	h.checkConnection()
+	h.checkIdentity()
 	h.checkOldNodes()
 	h.checkPeers()
 	h.checkVXLAN()
@@ -62,7 +60,7 @@ func (h *health) add(code, level, cause, remedy string) {
 
 // checkConnection checks the way to the managers, and that gossip has found other nodes.
 func (h *health) checkConnection() {
-	control, managers := h.overlay.Control, h.overlay.Swarm.Remotes()
+	control, managers := h.overlay.Swarm, h.overlay.Swarm.Remotes()
 	gossip := h.disc.Status()
 	alone := len(managers) > 0 && !slices.ContainsFunc(gossip.Nodes, func(n discovery.Node) bool { return n.Name != gossip.Name })
 	level := types.LevelWarning
@@ -115,7 +113,7 @@ func (h *health) managerFailure() string {
 			return first
 		}
 	}
-	if err := h.overlay.Control.ManagerError(); err != nil {
+	if err := h.overlay.Swarm.ManagerError(); err != nil {
 		return err.Error()
 	}
 	return "gossip is still connecting"
@@ -132,7 +130,7 @@ func (h *health) aloneRemedy() string {
 
 // checkIdentity reports copies of a state directory, and a manager that was restored after its removal.
 func (h *health) checkIdentity() {
-	if !h.overlay.Control.HasWorkerRole() && h.IsRemoved(h.overlay.Swarm.NodeID()) {
+	if !h.overlay.Swarm.HasWorkerRole() && h.IsRemoved(h.overlay.Swarm.NodeID()) {
 		h.add(types.WarnRemoved, types.LevelError, "The other nodes exchange no packets with this manager, because it was removed from the swarm",
 			`Promote another node. On that node, run "ovnd node demote" and "ovnd node rm --force" for this manager. Then join this machine again`)
 	}

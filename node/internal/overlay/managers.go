@@ -19,9 +19,6 @@ const managersInterval = 15 * time.Second
 // followManagers keeps relay, paths and gossip informed of the managers and of the machine's network,
 // until ctx ends.
 func (m *Membership) followManagers(ctx context.Context) error {
-	if m.overlay.Control == nil {
-		return nil
-	}
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
@@ -31,7 +28,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 	})
 	watching.Go(func() { m.watchReachability(ctx) })
 	for {
-		changed := m.overlay.Control.Changed()
+		changed := m.overlay.Swarm.Changed()
 		m.setManagers()
 		select {
 		case <-ctx.Done():
@@ -48,15 +45,12 @@ func (m *Membership) followManagers(ctx context.Context) error {
 // setManagers passes on the managers that SwarmKit knows, and what the relay's connections say about
 // them: only there the node learns which manager its entry leads to.
 func (m *Membership) setManagers() {
-	t, control := m.traverse, m.overlay.Control
+	t, control := m.traverse, m.overlay.Swarm
 	t.managersMu.Lock()
 	defer t.managersMu.Unlock()
-	var managers relay.Managers
-	if control != nil {
-		managers.Self = !control.HasWorkerRole()
-		if !managers.Self {
-			managers.Entry = control.Entry()
-		}
+	managers := relay.Managers{Self: !control.HasWorkerRole()}
+	if !managers.Self {
+		managers.Entry = control.Entry()
 	}
 	links := t.relay.Links()
 	behindEntry := netip.Addr{}
@@ -83,9 +77,7 @@ func (m *Membership) setManagers() {
 			gossip = append(gossip, remote)
 		}
 	}
-	if control != nil {
-		control.EntryLeadsTo(behindEntry)
-	}
+	control.EntryLeadsTo(behindEntry)
 	t.SetHints(hints)
 	t.setManagers(managers)
 	m.disc.Join(gossip)

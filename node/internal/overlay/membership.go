@@ -52,6 +52,7 @@ type Membership struct {
 
 // peering has the parts of a membership that talk to other nodes: gossip, sealing and NAT traversal.
 type peering struct {
+	host       Host
 	addrs      [2]netip.Addr // advertised, and of the data path
 	disc       *discovery.Discovery
 	sealing    *sealing
@@ -68,7 +69,7 @@ type peering struct {
 
 // StartMembership binds data path and gossip to the node's addresses in its swarm. With
 // keepBridge the gateway bridge keeps its subnet, because running tasks use it.
-func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Membership, error) {
+func (o *Overlay) StartMembership(ctx context.Context, host Host, keepBridge bool) (*Membership, error) {
 	_, advertise, dataPath := o.Swarm.Addrs()
 	sealing, err := o.newSealing()
 	if err != nil {
@@ -80,7 +81,8 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	if err != nil {
 		return nil, err
 	}
-	disc, err = o.openDiscovery(at, traverse)
+	traverse.host = host
+	disc, err = o.openDiscovery(at, traverse, sealing.roster)
 	if err != nil {
 		sw.Close()
 		return nil, err
@@ -93,7 +95,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	}
 	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &Membership{
-		overlay: o, bridge: bridge, ownAddr: dataPath,
+		overlay: o, host: host, bridge: bridge, ownAddr: dataPath,
 		addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
 		restart:  make(chan string, 1),
 		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
@@ -288,14 +290,15 @@ func (m *Membership) Apply(d Decisions) {
 	}
 }
 
-func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery.Discovery, error) {
+func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link, sessions discovery.Sessions) (*discovery.Discovery, error) {
 	if err := atomicfile.MkdirAll(o.gossipDir(), 0o700); err != nil {
 		return nil, err
 	}
 	return discovery.New(discovery.Config{
 		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: o.gossipPort(),
-		VTEP: at.vtep, Seal: o.seal, FlowLog: o.Flows != nil, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
-	})
+		VTEP: at.vtep, Seal: o.seal, FlowLog: o.Flows != nil, Link: link, Detours: true,
+		StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
+	}, sessions)
 }
 
 // gossipBind returns the address on which gossip listens: the address of --listen-addr

@@ -84,12 +84,12 @@ func TestFailedStartFreesDataPort(t *testing.T) {
 	} {
 		n := newNode(t, "a")
 		prepare(n.o)
-		wantError(t, errorOf(n.o.StartMembership(t.Context(), false)), text)
+		wantError(t, errorOf(n.o.StartMembership(t.Context(), n.control, false)), text)
 		n.wantDataPortFree()
 	}
 	n := newNode(t, "a")
 	defer must(net.ListenPacket("udp", n.dataPort())).Close()
-	wantError(t, errorOf(n.o.StartMembership(t.Context(), false)), "in use")
+	wantError(t, errorOf(n.o.StartMembership(t.Context(), n.control, false)), "in use")
 	wantError(t, errorOf(Open(&config.Config{Seal: "some"}, t.TempDir(), nil)), `--seal "some"`)
 }
 

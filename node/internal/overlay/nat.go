@@ -38,7 +38,7 @@ type traversal struct {
 	gossipPort uint16
 	data       netip.AddrPort
 	log        *slog.Logger
-	takeTLS    func(net.Conn) net.Conn // may be nil
+	host       Host
 
 	// Each has an element after a change: of the relay's connections, for followManagers and for
 	// watchReachability, and of the machine's network.
@@ -56,8 +56,8 @@ func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed f
 	t := &traversal{
 		store: o.Store, self: gossip, data: data, log: o.log,
 		links: make(chan struct{}, 1), linkNews: make(chan struct{}, 1), networkNews: make(chan struct{}, 1),
-		gossipPort: o.gossipPort(), takeTLS: o.TakeTLS,
-		mapping: portMapping{off: o.cfg.NoPortMapping, stateFile: filepath.Join(o.gossipDir(), "portmap.json"), networkNews: make(chan struct{}, 1)},
+		gossipPort: o.gossipPort(),
+		mapping:    portMapping{off: o.cfg.NoPortMapping, stateFile: filepath.Join(o.gossipDir(), "portmap.json"), networkNews: make(chan struct{}, 1)},
 	}
 	t.Traversal = nattraversal.New(nattraversal.Config{
 		Self: gossip, Data: data, PeerPort: o.Swarm.DataPathPort(), NoRelay: o.cfg.NoRelay, Log: o.log,

@@ -184,9 +184,7 @@ func (m *Membership) addAddresses(a *types.Addresses, manager bool) {
 		a.Advertise, a.Gossip, a.DataPath = *m.address.Load(), netip.AddrPort{}, m.sw.UnderlayAddr()
 	}
 	a.Roaming, a.MeshOnLoopback = m.Roams(), m.meshOnLoopback
-	if o.Control != nil {
-		a.Name = o.Control.AdvertisedName()
-	}
+	a.Name = o.Swarm.AdvertisedName()
 	a.DNS = o.cfg.DNSAddr
 	if manager {
 		a.Control = listen

@@ -92,7 +92,6 @@ func TestRestoreOnLocalNetwork(t *testing.T) {
 
 func TestOnlyReplacementsLeaseAddresses(t *testing.T) {
 	n := newNode(t, "a")
-	n.o.Leaser = n.control
 	equal(t, "network", must(n.o.Networks(t.Context()))[0].Name, "plain")
 	for want, req := range map[string]AttachRequest{
 		"attached plain[]":         {Target: "plain"},
@@ -108,7 +107,6 @@ func TestOnlyReplacementsLeaseAddresses(t *testing.T) {
 
 func TestBalancerReturnsItsLease(t *testing.T) {
 	n := newNode(t, "a")
-	n.o.Leaser = n.control
 	n.start()
 	lease := func(replace string) error { return n.LeaseBalancer(t.Context(), plainNet.ID, replace) }
 	returned := func(count int) {

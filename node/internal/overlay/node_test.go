@@ -76,7 +76,7 @@ func newNode(t *testing.T, name string) *testNode {
 		Hostname: name, PublishAddrs: []netip.Addr{n.addr}, Workers: 1, NoPortMapping: true, Log: slog.New(slog.NewTextHandler(&n.logged, nil)),
 	}
 	n.o = must(Open(cfg, t.TempDir(), model.NewEventLog()))
-	n.o.Swarm, n.o.Control = n.control, n.control
+	n.o.Swarm = n.control
 	return n
 }
 
@@ -113,7 +113,7 @@ func (n *testNode) withFlowLog() *testNode {
 
 // start starts a membership, which has to leave nothing behind when it stops.
 func (n *testNode) start() *testNode {
-	t, m := n.t, must(n.o.StartMembership(n.t.Context(), false))
+	t, m := n.t, must(n.o.StartMembership(n.t.Context(), n.control, false))
 	n.Membership = m
 	n.stop = sync.OnceFunc(func() {
 		check(t, m.Stop())
@@ -249,7 +249,7 @@ func (l *logBuffer) count(text string) int {
 	return strings.Count(l.text.String(), text)
 }
 
-// A controlPlane implements Swarm, Control, Leaser and access.Store.
+// A controlPlane implements Swarm and Host.
 type controlPlane struct {
 	id       string
 	changed  chan struct{}
@@ -295,6 +295,9 @@ func (c *controlPlane) AdvertisedName() string   { return c.get().name }
 func (c *controlPlane) Offline() bool            { return c.get().offline }
 func (c *controlPlane) ManagerError() error      { return c.get().managerErr }
 func (c *controlPlane) Changed() <-chan struct{} { return c.changed }
+
+func (*controlPlane) InvitationNames() []string   { return nil }
+func (*controlPlane) TakeTLS(c net.Conn) net.Conn { return c }
 
 func (c *controlPlane) Credentials() (crypto.Credentials, error) {
 	return c.get().credentials, c.get().err

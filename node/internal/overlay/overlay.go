@@ -47,6 +47,10 @@ const ResolvConfPath = "/etc/resolv.conf"
 
 // A Swarm is the control plane: *cluster.Cluster, which documents the methods.
 type Swarm interface {
+	Control
+	Leaser
+	access.Store
+
 	NodeID() string
 	IsManager() bool
 	HasLeader() bool
@@ -63,27 +67,29 @@ type Swarm interface {
 	DetachNetwork(ctx context.Context, taskID string) error
 }
 
+// A Host is the node in which a membership runs.
+type Host interface {
+	// InvitationNames returns the names of the swarm's invitations, on a manager.
+	InvitationNames() []string
+	// TakeTLS serves a TLS connection to the gossip port and returns nil, or else returns the connection unread.
+	TakeTLS(net.Conn) net.Conn
+}
+
 // An Overlay is the part of a node's networks that outlives its memberships of swarms.
 type Overlay struct {
 	Store    *directory.Store
 	Local    *LocalNetworks     // the node's own networks
 	Names    *resolver.Server   // answers for the names in Store
 	HostConf *resolver.HostConf // the machine's resolv.conf
-	Swarm    Swarm              // set it before the first membership
-	Control  Control            // likewise; nil: the node is reachable, and has no other managers
-	Leaser   Leaser             // likewise; nil: sandboxes replace no services
-	Policy   access.Store       // likewise, with Control; nil: services have no rules
-	// Invitations returns the names of the invitations, on a manager. Set it with Policy.
-	Invitations func() []string
-	FlowFile    string          // see [dataplane.Config]; likewise
-	Flows       *flowlog.Log    // likewise; nil: connections are not logged
-	Meters      *flowlog.Meters // set it with Flows
+	// Swarm is nil on a guest. A member sets it before it uses the Overlay, and cannot give it to Open, because the control
+	// plane needs the tasks, which need the Overlay.
+	Swarm    Swarm
+	FlowFile string          // see [dataplane.Config]; set it before the first membership
+	Flows    *flowlog.Log    // likewise; nil: connections are not logged
+	Meters   *flowlog.Meters // set it with Flows
 	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
 	// the last snapshot without that process. It must not block. Set it before the first membership, or leave it nil.
 	PeerRestarted func(before *directory.Snapshot, vtep netip.Addr)
-	// TakeTLS may serve a TLS connection to the gossip port. Otherwise it returns the connection, unread. Set it before the
-	// first membership, or leave it nil.
-	TakeTLS func(net.Conn) net.Conn
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
 	// HostPorts are the ports of the machine that services and containers have asked for.

@@ -47,7 +47,7 @@ func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
 // to the tasks of all nodes, past the firewalls of their machines, and a worker behind NAT may be a laptop in any Wi-Fi.
 // A worker that no manager has measured yet roams too, and it restarts when the verdict changes (reachability.go).
 func (o *Overlay) keepsMeshOnLoopback(vtep netip.Addr) bool {
-	return len(o.cfg.PublishAddrs) == 0 && encap.IsNodeAddr(vtep) && o.Control.HasWorkerRole()
+	return len(o.cfg.PublishAddrs) == 0 && encap.IsNodeAddr(vtep) && o.Swarm.HasWorkerRole()
 }
 
 // meshAddrs is like [Overlay.publishAddrs] for the ports of the routing mesh.

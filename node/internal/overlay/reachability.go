@@ -95,11 +95,9 @@ func (o *Overlay) editNATState(edit func(*natState)) error {
 // roams reports whether a new membership takes the address that is made from the node's ID.
 func (o *Overlay) roams(ctx context.Context, advertise netip.Addr) bool {
 	switch {
-	case o.Control == nil:
-		return false
-	case o.Control.Offline():
+	case o.Swarm.Offline():
 		return true
-	case !o.Control.HasWorkerRole(): // raft needs a reachable address anyway
+	case !o.Swarm.HasWorkerRole(): // raft needs a reachable address anyway
 		return false
 	}
 	saved := o.loadNATState()
@@ -125,7 +123,7 @@ func (o *Overlay) probe(addr netip.Addr) reachProbe {
 		Addr: addr, Chosen: o.Swarm.ChoseAddr() || dataPath != advertise.Addr(),
 		Gossip:   netip.AddrPortFrom(o.gossipBind(addr), o.gossipPort()),
 		Data:     netip.AddrPortFrom(cluster.BindAddr(addr), o.Swarm.DataPathPort()),
-		Managers: slices.Compact(slices.DeleteFunc(append([]string{o.Control.Entry()}, o.Swarm.Remotes()...), func(s string) bool { return s == "" })),
+		Managers: slices.Compact(slices.DeleteFunc(append([]string{o.Swarm.Entry()}, o.Swarm.Remotes()...), func(s string) bool { return s == "" })),
 	}
 }
 
@@ -177,13 +175,13 @@ func (m *Membership) watchReachability(ctx context.Context) {
 // next check.
 func (r *reachability) check(ctx context.Context) (reason string, wait time.Duration) {
 	o := r.overlay
-	addr, moved := o.Control.Moved()
+	addr, moved := o.Swarm.Moved()
 	r.address.Store(&addr)
-	if r.Roams() && o.Control.HasWorkerRole() {
+	if r.Roams() && o.Swarm.HasWorkerRole() {
 		return r.checkRoaming(ctx, addr, moved)
 	}
 	wait = maxRemeasure
-	if o.Control.AdvertisedName() != "" {
+	if o.Swarm.AdvertisedName() != "" {
 		wait = nameInterval
 	}
 	addrChanged := moved || r.lostBindAddr()
@@ -198,7 +196,7 @@ func (r *reachability) check(ctx context.Context) (reason string, wait time.Dura
 	default:
 		return "this machine has another address, " + addr.String(), minRemeasure
 	}
-	isReachableWorker := !r.Roams() && o.Control.HasWorkerRole()
+	isReachableWorker := !r.Roams() && o.Swarm.HasWorkerRole()
 	if !isReachableWorker || !r.ruledOut(addr) {
 		return "", wait
 	}
@@ -231,7 +229,7 @@ func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved 
 		answered := l.Connected || l.Unsupported()
 		return l.Manager && answered
 	})
-	staysOffline := o.Control.Offline() && !moved
+	staysOffline := o.Swarm.Offline() && !moved
 	if !managerAnswers || r.ruledOut(addr) || staysOffline {
 		return "", maxRemeasure
 	}

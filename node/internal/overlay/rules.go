@@ -31,13 +31,13 @@ func (m *Membership) Rules() *access.Enforcer { return m.rules }
 
 // connectRules prepares the way of the rules from the managers to this node, and from this node to others.
 func (m *Membership) connectRules() {
-	m.feed = access.NewFeed(m.overlay.Policy, m.TLSConfig, m.sealing.roster.IsRemoved)
+	m.feed = access.NewFeed(m.overlay.Swarm, m.TLSConfig, m.sealing.roster.IsRemoved)
 	m.subscriber = access.NewSubscriber(m.rules, m.feed, m.managerAddrs, m.log)
 }
 
 // managerAddrs returns the addresses at which a worker may reach a manager.
 func (m *Membership) managerAddrs() []string {
-	control := m.overlay.Control
+	control := m.overlay.Swarm
 	if !control.HasWorkerRole() {
 		return nil
 	}
@@ -50,9 +50,6 @@ func (m *Membership) managerAddrs() []string {
 
 // followRules keeps the rules current, and passes them on while this node is a manager, until ctx ends.
 func (m *Membership) followRules(ctx context.Context) error {
-	if m.overlay.Policy == nil {
-		return nil
-	}
 	m.overlay.feed.Store(m.feed)
 	defer m.overlay.feed.CompareAndSwap(m.feed, nil)
 	var parts sync.WaitGroup
@@ -76,7 +73,7 @@ func (h *health) checkRules() {
 	if rules.NotSaved != nil {
 		h.add(types.WarnRulesOutdated, types.LevelWarning, "The rules of services cannot be saved: "+rules.NotSaved.Error(), "Free space in the state directory")
 	}
-	if rules.HasRules && h.overlay.Policy != nil && h.overlay.Swarm.IsManager() {
+	if rules.HasRules && h.overlay.Swarm.IsManager() {
 		h.checkServiceRules(h.rules.Policy())
 	}
 }
@@ -87,7 +84,7 @@ func (h *health) checkServiceRules(p *policy.Policy) {
 		h.add(types.WarnRulesNotEnforced, types.LevelWarning, "Service "+name+" has rules, and a task on a node that cannot enforce them",
 			fmt.Sprintf(`Run "ovnd service update %s" on this manager, which moves the task`, name))
 	}
-	invitations, protected := h.overlay.Invitations(), p.Protected()
+	invitations, protected := h.host.InvitationNames(), p.Protected()
 	unmatched := make([]string, 0, len(protected))
 	for _, s := range protected {
 		unmatched = append(unmatched, p.Warnings(s, invitations)...)

@@ -16,11 +16,6 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
-func (n *testNode) withRules() *testNode {
-	n.o.Policy, n.o.Invitations = n.control, func() []string { return nil }
-	return n
-}
-
 // onlyNobody has rules for the service "web" that no client meets, and a task on a node that cannot enforce them.
 func onlyNobody() policy.State {
 	return policy.State{
@@ -35,9 +30,9 @@ func onlyNobody() policy.State {
 
 func TestRulesReachWorker(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a").withRules().start()
+	a := newNode(t, "a").start()
 	entry := serve(t, netip.AddrPortFrom(a.addr, 0), a.o.AcceptRules)
-	b := a.newWorker("b").withVerdict(false).withRules().start().balance(2, plainNet)
+	b := a.newWorker("b").withVerdict(false).start().balance(2, plainNet)
 	client, web := b.client(plainNet, 10), netip.AddrPortFrom(b.web(plainNet, 11).Addr(), 80)
 	c := echo(t, client.DialContext, on(plainNet, vipHost), 80)
 	defer b.Rules().Protect(plainNet.ID, web.Addr(), access.Service{ID: "web"})()
@@ -63,7 +58,7 @@ func TestRulesReachWorker(t *testing.T) {
 }
 
 func TestWarningsAboutSavedRules(t *testing.T) {
-	n := newNode(t, "a").withRules()
+	n := newNode(t, "a")
 	obstruct(t, n.o.gossipDir(), "rules.json")
 	wantWarnings(t, n.start().Warnings(), "^error: The saved rules of services are lost")
 	n.control.policies <- onlyNobody()
@@ -72,7 +67,7 @@ func TestWarningsAboutSavedRules(t *testing.T) {
 }
 
 func TestRulesApplyToPortInHostMode(t *testing.T) {
-	n := newNode(t, "a").withRules().start()
+	n := newNode(t, "a").start()
 	n.control.policies <- policy.State{Services: map[string]*policy.Service{
 		"web": {Name: "web", Labels: map[string]string{"ovnd.allow.80": "198.51.100.0/24"}, Subnets: prefixes("10.0.1.0/24")},
 	}}

@@ -82,9 +82,6 @@ func (o *Overlay) newSealing() (*sealing, error) {
 // discovery, which knows the other nodes. It loads the keys of the last run.
 func (s *sealing) connect(sw *dataplane.Switch, disc *discovery.Discovery, credentials func() (crypto.Credentials, error)) {
 	s.sw, s.disc = sw, disc
-	disc.SetLiveness(s.roster.Alive)
-	disc.SetVerified(s.roster.Verified)
-	disc.SetIsManager(s.engine.IsManager)
 	s.restore()
 	cred, err := credentials()
 	if err != nil {

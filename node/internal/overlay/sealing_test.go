@@ -43,7 +43,7 @@ func testSealing(t *testing.T, dir string, cred crypto.Credentials) *sealing {
 	t.Cleanup(sw.Close)
 	disc, err := discovery.New(discovery.Config{
 		Hostname: "test", AdvertiseAddr: loopback, Port: freePort(t), StateDir: n.gossipDir(), Store: n.Store, Log: n.log,
-	})
+	}, s.roster)
 	if err != nil {
 		t.Fatal(err)
 	}

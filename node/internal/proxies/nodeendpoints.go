@@ -114,13 +114,13 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endpointConfig) (att model.Attachment, leased bool, err error) {
 	o := e.overlay
 	att, err = o.Swarm.AttachNetwork(ctx, containerID+policy.ProxySuffix, cfg.network, nil)
-	if err == nil || cfg.target != nil || o.Leaser == nil || !o.Swarm.IsManager() {
+	if err == nil || cfg.target != nil || !o.Swarm.IsManager() {
 		return att, false, err
 	}
 	list, _ := o.Swarm.GetNetworks(ctx) // without it the first error stands
 	for i := range list {
 		if n := &list[i]; !n.Attachable && !n.Ingress && refersTo(cfg.network, n.ID, n.Name) {
-			att, err = o.Leaser.LeaseOwn(ctx, n.ID)
+			att, err = o.Swarm.LeaseOwn(ctx, n.ID)
 			return att, true, err
 		}
 	}

@@ -20,7 +20,7 @@ type Subsystem struct {
 }
 
 // Start runs run in a goroutine. It takes values from ctx, but not its
-// end: only stop ends a subsystem.
+// end: only Stop ends a subsystem.
 func Start(ctx context.Context, name string, run func(context.Context) error) *Subsystem {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Subsystem{name: name, cancel: cancel, done: make(chan struct{})}

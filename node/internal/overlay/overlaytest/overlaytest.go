@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"sync"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/overlay"
 )
@@ -43,7 +45,7 @@ func Start(tb testing.TB, events *model.EventLog) (*overlay.Overlay, *overlay.Me
 		tb.Fatal(err)
 	}
 	o.Swarm = s
-	m, err := o.StartMembership(tb.Context(), false)
+	m, err := o.StartMembership(tb.Context(), loneManager{}, false)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -57,6 +59,7 @@ func Start(tb testing.TB, events *model.EventLog) (*overlay.Overlay, *overlay.Me
 
 // A Swarm implements overlay.Swarm.
 type Swarm struct {
+	loneManager
 	addr netip.Addr
 
 	mu       sync.Mutex
@@ -92,6 +95,11 @@ func (s *Swarm) DetachNetwork(_ context.Context, taskID string) error {
 	return nil
 }
 
+// LeaseOwn implements overlay.Swarm.
+func (s *Swarm) LeaseOwn(ctx context.Context, networkID string) (model.Attachment, error) {
+	return s.AttachNetwork(ctx, "", networkID, nil)
+}
+
 // GetNetworks implements overlay.Swarm.
 func (s *Swarm) GetNetworks(context.Context) ([]network.Inspect, error) {
 	return []network.Inspect{{ID: Network.ID, Name: Network.Name, Attachable: true}}, nil
@@ -103,33 +111,41 @@ func (s *Swarm) Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr) 
 	return own, own, s.addr
 }
 
+// Moved implements overlay.Swarm.
+func (s *Swarm) Moved() (now netip.Addr, moved bool) { return s.addr, false }
+
 // Credentials implements overlay.Swarm.
 func (s *Swarm) Credentials() (crypto.Credentials, error) {
 	return crypto.Credentials{}, errors.New("this swarm has no certificates")
 }
 
-// NodeID implements overlay.Swarm.
-func (s *Swarm) NodeID() string { return "node1" }
+// loneManager has the constant answers of a manager without other nodes, services and guests. It implements overlay.Host,
+// and a part of overlay.Swarm.
+type loneManager struct{}
 
-// IsManager implements overlay.Swarm.
-func (s *Swarm) IsManager() bool { return true }
+func (loneManager) NodeID() string                             { return "node1" }
+func (loneManager) IsManager() bool                            { return true }
+func (loneManager) HasLeader() bool                            { return true }
+func (loneManager) HasWorkerRole() bool                        { return false }
+func (loneManager) ChoseAddr() bool                            { return true }
+func (loneManager) DataPathPort() uint16                       { return config.DefaultDataPathPort }
+func (loneManager) Remotes() []string                          { return nil }
+func (loneManager) Entry() string                              { return "" }
+func (loneManager) EntryLeadsTo(netip.Addr)                    {}
+func (loneManager) AdvertisedName() string                     { return "" }
+func (loneManager) Offline() bool                              { return false }
+func (loneManager) ManagerError() error                        { return nil }
+func (loneManager) Changed() <-chan struct{}                   { return nil }
+func (loneManager) CertificateProblem() (cause, remedy string) { return "", "" }
+func (loneManager) InvitationNames() []string                  { return nil }
+func (loneManager) TakeTLS(conn net.Conn) net.Conn             { return conn }
 
-// ChoseAddr implements overlay.Swarm.
-func (s *Swarm) ChoseAddr() bool { return true }
+func (loneManager) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error) { return nil, nil }
+func (loneManager) StoreVersion() (index uint64, leader, ok bool)               { return 0, false, false }
+func (loneManager) FollowPolicy(context.Context, func(*policy.Change))          {}
 
-// DataPathPort implements overlay.Swarm.
-func (s *Swarm) DataPathPort() uint16 { return config.DefaultDataPathPort }
+func (loneManager) ServiceNetwork(context.Context, string, string) (string, error) { return "", nil }
 
-// Remotes implements overlay.Swarm.
-func (s *Swarm) Remotes() []string { return nil }
-
-// GetNodes implements overlay.Swarm.
-func (s *Swarm) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error) { return nil, nil }
-
-// GetServices implements overlay.Swarm.
-func (s *Swarm) GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
+func (loneManager) GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
 	return nil, nil
 }
-
-// HasLeader implements overlay.Swarm.
-func (s *Swarm) HasLeader() bool { return true }
