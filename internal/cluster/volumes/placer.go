@@ -34,7 +34,7 @@ type Placer struct {
 	Log *slog.Logger
 	// RaftNode returns this node's raft node, or nil.
 	RaftNode func() *raft.Node
-	// Finder asks the nodes for their volumes, and Copier moves volumes.
+	// Finder asks the nodes for their volumes, and Copier moves volumes. Without them only labels count.
 	Finder model.VolumeFinder
 	Copier model.VolumeCopier
 	// Renumber begins each pass. It removes the stable slots above a service's number of replicas.
@@ -155,7 +155,9 @@ func (p *Placer) placeTasks(ctx context.Context, s *store.MemoryStore) error {
 		if err != nil {
 			return err
 		}
-		plan.surveys = p.surveysOf(plan.tasks)
+		if p.Finder != nil {
+			plan.surveys = p.surveysOf(plan.tasks)
+		}
 		plan.decide()
 		if err := Apply(s, slices.Concat(changes, plan.changes())); err != nil || len(plan.unsurveyed) == 0 {
 			return err
