@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/lab"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/access"
@@ -115,9 +116,9 @@ func (s *rulesSpec) FollowPolicy(ctx context.Context, report func(*policy.Change
 // labels returns the rules of the service with a number; the sink's has 0. All cover the sink's ports, and only
 // the last one lists the source.
 func (s *rulesSpec) labels(number int) map[string]string {
-	labels := map[string]string{policy.LabelPrefix + "all": clientService}
+	labels := map[string]string{label.Allow.Key + "all": clientService}
 	for i := 1; i < s.Rules; i++ {
-		labels[fmt.Sprintf("%s%d-%d", policy.LabelPrefix, i, iperf3Port)] = otherService(1 + (number+i)%(s.Services-1))
+		labels[fmt.Sprintf("%s%d-%d", label.Allow, i, iperf3Port)] = otherService(1 + (number+i)%(s.Services-1))
 	}
 	return labels
 }

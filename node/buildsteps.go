@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/sandbox"
@@ -79,7 +80,7 @@ func newRequest(task model.Task, on build.Network, options *workload.ContainerOp
 	}
 	if on.Egress != nil {
 		egress, _ := policy.ParseEgress(*on.Egress) // the job has checked it
-		task.Labels = map[string]string{policy.LabelEgress: egress.Hosts, policy.LabelAudit: fmt.Sprint(egress.Audited)}
+		task.Labels = map[string]string{label.Egress.Key: egress.Hosts, label.Audit.Key: fmt.Sprint(egress.Audited)}
 	}
 	return req
 }

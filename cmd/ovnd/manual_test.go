@@ -29,6 +29,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/metrics"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
@@ -208,7 +209,7 @@ func (s nameSet) addPackages(t *testing.T) {
 // addSource adds the names that only a running node shows: a file's string literals and fields. It asks the check of
 // labels on which objects each "ovnd." string has an effect.
 func (s nameSet) addSource(file *ast.File) {
-	places := map[string]model.LabelPlace{"service": model.OnService, "task": model.OnTask, "container": model.OnContainer}
+	places := map[string]label.Place{"service": label.OnService, "task": label.OnTask, "container": label.OnContainer}
 	for node := range ast.Preorder(file) {
 		switch node := node.(type) {
 		case *ast.Field:
@@ -228,7 +229,7 @@ func (s nameSet) addSource(file *ast.File) {
 				text += "80"
 			}
 			for name, place := range places {
-				if model.CheckLabels(place, map[string]string{text: ""}, nil) == nil {
+				if label.CheckKeys(place, map[string]string{text: ""}, nil) == nil {
 					s.add("label of a "+name, text)
 				}
 			}

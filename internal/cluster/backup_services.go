@@ -6,6 +6,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -26,7 +27,7 @@ func backupServices(services []*swarmapi.Service) (list []BackupService) {
 		if c.PullOptions != nil {
 			b.RegistryAuth = c.PullOptions.RegistryAuth
 		}
-		if spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task) != spec.VolumesAny { // a cache may lose its data
+		if spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task) != label.VolumesAny { // a cache may lose its data
 			b.volumes = spec.VolumePatterns(&s.Spec)
 		}
 		list = append(list, b)

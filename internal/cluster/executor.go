@@ -58,7 +58,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	labels[spec.LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
 	labels[spec.LabelRulesVersion] = "2"
-	labels[policy.LabelEgress] = "true"
+	labels[policy.EngineLabelEgress] = "true"
 	labels[policy.EngineLabelAnyPublic] = "true"
 	labels[policy.EngineLabelIPv6] = "true"
 	labels[model.EngineLabelHostIP] = "true"

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
 	"github.com/ovnd/ovnd/internal/cluster/volumes"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -106,7 +107,7 @@ func ownAddrs(t *swarmapi.Task) (list []networkAddr) {
 
 // awaitedAddrs returns the addresses that have to be free before a new task can go on, also a fixed VIP.
 func awaitedAddrs(t *swarmapi.Task) []networkAddr {
-	if model.HasStableSlots(t.ServiceAnnotations.Labels) {
+	if label.StableSlots.Of(t.ServiceAnnotations.Labels) {
 		return ownAddrs(t)
 	}
 	return fixedAddrs(&t.Spec)
@@ -298,7 +299,7 @@ func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
 		t.Status.State, t.Status.Message, t.Status.Timestamp = swarmapi.TaskStateShutdown, endedWithNode, gogotypes.TimestampNow()
 		err := s.Update(func(tx store.Tx) error {
 			service := store.GetService(tx, t.ServiceID)
-			if model.HasStableSlots(t.ServiceAnnotations.Labels) || service != nil && hasStableSlots(&service.Spec) {
+			if label.StableSlots.Of(t.ServiceAnnotations.Labels) || service != nil && hasStableSlots(&service.Spec) {
 				volumes.MarkDisplaced(t)
 			}
 			return store.UpdateTask(tx, t)

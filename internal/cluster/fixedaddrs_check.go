@@ -50,7 +50,7 @@ func (c *fixedAddrCheck) run(ctx context.Context) (warnings []string, err error)
 			continue
 		}
 		if !hasOneTask(c.spec) {
-			return nil, invalid("only one task can have the address %s: run one replica, use the endpoint mode vip (all tasks then share the address), or add the %s", addr, slotsLabel)
+			return nil, invalid("only one task can have the address %s: run one replica, use the endpoint mode vip (all tasks then share the address), or add the %s", addr, spec.SlotsLabel)
 		}
 		na.Addresses = []string{addr.String()}
 		for _, config := range []*swarmapi.UpdateConfig{c.spec.Update, c.spec.Rollback} {

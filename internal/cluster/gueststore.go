@@ -20,6 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -317,8 +318,8 @@ func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 	o.HasRules = policy.Guards(s.Spec.Annotations.Labels)
 	o.Sidecar = spec.IsSidecar(c.Image)
 	o.HasHealthCmd = c.Healthcheck != nil && len(c.Healthcheck.Test) > 1
-	o.Balance, _ = directory.BalanceOf(s.Spec.Annotations.Labels)                // checked at creation
-	o.Way, _ = directory.ParseWay(s.Spec.Annotations.Labels[directory.LabelWay]) // checked at creation
+	o.Balance = label.Balance.Of(s.Spec.Annotations.Labels)
+	o.Way = label.VIP.Of(s.Spec.Annotations.Labels)
 	for _, n := range slices.Concat(s.Spec.Task.Networks, s.Spec.Networks) {
 		o.Networks[n.Target] = model.ServiceNetwork{Aliases: n.Aliases}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -42,12 +42,12 @@ func checkNetworkRequest(req *network.CreateRequest) (warnings []string, err err
 	if opts.DefaultRoute && (req.Ingress || req.Internal) {
 		return nil, invalid("an internal or ingress network has no default route: leave out option %s", directory.OptionDefaultRoute)
 	}
-	for label := range req.Labels {
-		if option, ok := directory.OptionOf(label); ok {
-			return nil, invalid("label %s is reserved: use option %s", label, option)
+	for key := range req.Labels {
+		if option, ok := directory.OptionOf(key); ok {
+			return nil, invalid("label %s is reserved: use option %s", key, option)
 		}
 	}
-	if err := model.CheckLabels(model.OnNetwork, req.Labels, nil); err != nil {
+	if err := label.CheckKeys(label.OnNetwork, req.Labels, nil); err != nil {
 		return nil, errdefs.InvalidParameter(err)
 	}
 	if len(opts.VNIs) > 1 {

@@ -4,6 +4,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -25,7 +26,7 @@ type storeChange = func(store.Tx) error
 
 // hasStableSlots reports whether a service has stable slots. A manager of Docker accepts the label for any service.
 func hasStableSlots(s *swarmapi.ServiceSpec) bool {
-	return model.HasStableSlots(s.Annotations.Labels) && s.GetReplicated() != nil && s.GetReplicated().Replicas <= model.MaxStableSlots
+	return label.StableSlots.Of(s.Annotations.Labels) && s.GetReplicated() != nil && s.GetReplicated().Replicas <= model.MaxStableSlots
 }
 
 // stableServices returns the services with stable slots.

@@ -21,10 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
-const (
-	slotsLabel       = "label " + model.LabelSlots + "=" + model.SlotsStable
-	oldManagerEffect = " cannot apply the " + slotsLabel + ", so slots would lose their addresses and volumes while it leads"
-)
+var oldManagerEffect = " cannot apply the " + spec.SlotsLabel + ", so slots would lose their addresses and volumes while it leads"
 
 // A slotCheck compares a service with stable slots, which is created or updated, with the swarm's nodes and addresses.
 type slotCheck struct {
@@ -76,7 +73,7 @@ func (c *slotCheck) checkNodes() (warnings []string, err error) {
 			warnings = append(warnings, "manager "+spec.Hostname(n)+oldManagerEffect+": demote it")
 		} else if slices.ContainsFunc(c.tasks, func(t *swarmapi.Task) bool { return isCurrent(t) && t.NodeID == n.ID }) {
 			warnings = append(warnings, fmt.Sprintf("node %s runs a task of service %s, and cannot apply the %s: move the task to a node of ovnd first",
-				spec.Hostname(n), c.spec.Annotations.Name, slotsLabel))
+				spec.Hostname(n), c.spec.Annotations.Name, spec.SlotsLabel))
 		}
 	}
 	if len(warnings) > 0 && !c.wasStable() {
@@ -224,7 +221,7 @@ func checkKnowsSlots(sw *spec.Swarm, n *swarmapi.Node) error {
 	for _, s := range services {
 		if hasStableSlots(&s.Spec) {
 			return errdefs.Conflict(fmt.Errorf("node %s cannot be a manager, because it cannot apply the %s of service %s: that needs ovnd instead of Docker",
-				spec.Hostname(n), slotsLabel, s.Spec.Annotations.Name))
+				spec.Hostname(n), spec.SlotsLabel, s.Spec.Annotations.Name))
 		}
 	}
 	return err

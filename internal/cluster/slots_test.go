@@ -16,6 +16,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -28,7 +29,7 @@ type slotLab struct {
 	spec swarm.ServiceSpec
 }
 
-var stableLabel = map[string]string{model.LabelSlots: model.SlotsStable}
+var stableLabel = map[string]string{label.StableSlots.Key: "stable"}
 
 func newSlotLab(t *testing.T, subnet string, replicas uint64) *slotLab {
 	l := &slotLab{child: taskNode(t), spec: serviceOnNet("db", replicas, "")}

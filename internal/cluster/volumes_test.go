@@ -10,14 +10,14 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func pinnedService(name, volume string, replicas uint64) swarm.ServiceSpec {
 	s := testService(name, "sleep@sha256:"+strings.Repeat("0", 64), replicas) // only images have volumes
-	s.Labels = map[string]string{spec.LabelVolumes: spec.VolumesPin}
+	s.Labels = map[string]string{label.Volumes.Key: label.VolumesPin}
 	s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: volume, Target: "/data"}}
 	return s
 }

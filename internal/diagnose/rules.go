@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
@@ -30,7 +31,7 @@ func (e *explainer) explainUnlisted() {
 	if len(lacking) == 0 {
 		lacking = []policy.Need{{Host: host, Protocol: ProtocolOf(e.req.Protocol), Port: e.req.Port}}
 	}
-	text := fmt.Sprintf("the allowed hosts of %s (%s) lack %s at port %s", e.sourceName(), policy.LabelEgress, lacking[0].Host, e.port())
+	text := fmt.Sprintf("the allowed hosts of %s (%s) lack %s at port %s", e.sourceName(), label.Egress, lacking[0].Host, e.port())
 	remedy := e.howToList(policy.EntriesFor(lacking))
 	_, notAddress := netip.ParseAddr(lacking[0].Host)
 	switch {
@@ -55,11 +56,11 @@ func (e *explainer) howToList(entries []string) string {
 	case len(entries) == 0:
 		return ""
 	case e.source.Service == "":
-		return fmt.Sprintf("Start it again with %s in its label %s, or in its --egress", short, policy.LabelEgress)
+		return fmt.Sprintf("Start it again with %s in its label %s, or in its --egress", short, label.Egress)
 	}
 	command := e.Unlisted.CommandToAllowHosts(e.source.Service, entries)
 	if len(command) > maxCommand {
-		return fmt.Sprintf("Add %s to the service's label %s", short, policy.LabelEgress)
+		return fmt.Sprintf("Add %s to the service's label %s", short, label.Egress)
 	}
 	var service *policy.Service
 	if e.view.Policy != nil {
@@ -78,7 +79,7 @@ func (e *explainer) explainRules() {
 	}
 	for _, a := range e.Attempts {
 		if p := e.view.Policy; p != nil && p.WouldDeny(e.serviceOf(a), e.ruleSource(), ProtocolOf(e.req.Protocol), e.req.Port) {
-			text := fmt.Sprintf("service %s would deny port %s for %s without its label %s", e.serviceOf(a), e.port(), e.ruleSource(), policy.LabelAudit)
+			text := fmt.Sprintf("service %s would deny port %s for %s without its label %s", e.serviceOf(a), e.port(), e.ruleSource(), label.Audit)
 			e.warn(types.StepRules, text, e.howToAllow(a))
 			return
 		}

@@ -1,35 +1,16 @@
 package model
 
 import (
-	"fmt"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
-// This file has the label ovnd.drain-delay, its default, and the texts by which a task's status shows the delay.
+// This file has the default of the label ovnd.drain-delay, and the texts by which a task's status shows the delay.
 //
 // A task keeps serving for its drain delay after it has left DNS, the load balancers and the API's list of running tasks.
 // This gives clients that have cached its address time to notice. Then the task gets its stop signal.
-
-const (
-	// LabelDrainDelay is the service's label. Its value is a duration, such as 20s.
-	LabelDrainDelay = "ovnd.drain-delay"
-	// MaxDrainDelay limits the delay, and so also the time that a user waits for a node to stop.
-	MaxDrainDelay = 5 * time.Minute
-)
-
-// DrainDelayOf returns the delay that a service's labels ask for. It is zero without the label, and with an error.
-func DrainDelayOf(labels map[string]string) (time.Duration, error) {
-	value, ok := labels[LabelDrainDelay]
-	if !ok {
-		return 0, nil
-	}
-	delay, err := time.ParseDuration(strings.ToLower(strings.TrimSpace(value)))
-	if err != nil || delay < 0 || delay > MaxDrainDelay {
-		return 0, fmt.Errorf("label %s=%q: want a duration with a unit, such as 20s, from 0s to %.0fm", LabelDrainDelay, value, MaxDrainDelay.Minutes())
-	}
-	return delay, nil
-}
 
 // The default delays for reverse proxies that poll the API for the addresses of tasks. Each covers the proxy's default
 // interval between two polls, and the time until it has applied the result.
@@ -41,8 +22,8 @@ const (
 // DefaultDrainDelayOf returns the delay that the reverse proxies in a service's labels need, which may be zero. It returns
 // nil if the service has the label ovnd.drain-delay. A task's node adapts the default: see workload.Task.delayLocked.
 func DefaultDrainDelayOf(labels map[string]string) *time.Duration {
-	switch _, hasLabel := labels[LabelDrainDelay]; {
-	case hasLabel:
+	switch {
+	case label.DrainDelay.IsSet(labels):
 		return nil
 	case CaddyUsesTasks(labels):
 		return new(caddyDelay)

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 const (
@@ -50,7 +52,7 @@ func FixedAddrs(s *swarm.ServiceSpec, n swarm.NetworkAttachmentConfig) []netip.A
 	if err != nil {
 		return nil
 	}
-	if r := s.Mode.Replicated; HasStableSlots(s.Labels) && r != nil && r.Replicas != nil {
+	if r := s.Mode.Replicated; label.StableSlots.Of(s.Labels) && r != nil && r.Replicas != nil {
 		return SlotAddrs(first, *r.Replicas)
 	}
 	return []netip.Addr{first}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // A NameWait says that a task which is not healthy yet has asked for the name of another such task. Its text travels in
@@ -23,8 +25,8 @@ func (w NameWait) String() string { return fmt.Sprintf(nameWaitFormat, w.Name, w
 
 // Remedy returns the advice for the wait, which belongs to a deadlock.
 func (w NameWait) Remedy() string {
-	return fmt.Sprintf(`If the tasks need each other to become healthy, run "ovnd service update --label-add %s=%s %s", or put that label below deploy.labels`,
-		LabelSlots, SlotsStable, w.Service)
+	return fmt.Sprintf(`If the tasks need each other to become healthy, run "ovnd service update --label-add %s=stable %s", or put that label below deploy.labels`,
+		label.StableSlots, w.Service)
 }
 
 // Warning describes the deadlock of a service, with its remedy.
@@ -46,7 +48,7 @@ func NameWaitOf(t *swarm.Task) (w NameWait, ok bool) {
 func NameDeadlocks(services []swarm.Service, tasks []swarm.Task) map[string]NameWait {
 	byID, waits := currentWaits(tasks), make(map[string][]NameWait)
 	for _, s := range services {
-		if s.Spec.Mode.Replicated != nil && !HasStableSlots(s.Spec.Labels) {
+		if s.Spec.Mode.Replicated != nil && !label.StableSlots.Of(s.Spec.Labels) {
 			waits[s.Spec.Name] = byID[s.ID]
 		}
 	}

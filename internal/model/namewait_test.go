@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 func TestNameDeadlocks(t *testing.T) {
 	var services []swarm.Service
 	for _, name := range []string{"a", "b", "stable"} {
 		services = append(services, swarm.Service{ID: name, Spec: swarm.ServiceSpec{
-			Annotations: swarm.Annotations{Name: name, Labels: map[string]string{LabelSlots: name}},
+			Annotations: swarm.Annotations{Name: name, Labels: map[string]string{label.StableSlots.Key: name}},
 			Mode:        swarm.ServiceMode{Replicated: new(swarm.ReplicatedService)},
 		}})
 	}

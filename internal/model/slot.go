@@ -16,18 +16,8 @@ func (e PredecessorError) Error() string {
 	return fmt.Sprintf("waiting for task %s to end: it still uses %s", e.Task, e.Uses)
 }
 
-const (
-	// LabelSlots is the label of a replicated service that gives each slot a lasting identity. Its only value is
-	// [SlotsStable].
-	LabelSlots = "ovnd.slots"
-	// SlotsStable keeps the names, addresses and volumes of each slot.
-	SlotsStable = "stable"
-	// EngineLabelSlots is "true" on nodes that know [LabelSlots].
-	EngineLabelSlots = "ovnd.stable-slots"
-)
-
-// HasStableSlots reports whether the labels of a service ask for stable slots.
-func HasStableSlots(labels map[string]string) bool { return labels[LabelSlots] == SlotsStable }
+// EngineLabelSlots is "true" on nodes that know the label ovnd.slots.
+const EngineLabelSlots = "ovnd.stable-slots"
 
 // MaxStableSlots limits the replicas of a service with stable slots. Their addresses have to fit into one entry of
 // the managers' log.

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // Losses returns one sentence for each rule and each allowed host that an update of a service removes or narrows.
@@ -21,7 +23,7 @@ func ruleLosses(before, after *Service) (texts []string) {
 	case len(after.Rules()) == 0:
 		return []string{fmt.Sprintf("service %s loses its last rule and is open to everybody on its networks; it had %s", after.Name, labelList(old))}
 	case len(after.Labels) == 0:
-		texts = append(texts, fmt.Sprintf("service %s is open to everybody on its networks, because the label %s turns its rules off", after.Name, LabelAudit))
+		texts = append(texts, fmt.Sprintf("service %s is open to everybody on its networks, because the label %s turns its rules off", after.Name, label.Audit))
 	}
 	for _, r := range old {
 		lost := slices.DeleteFunc(r.Sources(), func(source string) bool { return keeps(now, r.Ports, source) })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -91,7 +92,7 @@ func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.
 	s := p.services[serviceID]
 	if !p.HasRules(serviceID) {
 		return fmt.Sprintf("port %d of service %s expects the PROXY protocol: connect to its published port, or list trusted clients in the label %s%[1]d",
-			f.Local.Port(), s.Name, LabelPrefix)
+			f.Local.Port(), s.Name, label.Allow.Key)
 	}
 	source := p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
 	if spelled := p.Spell(s.Stack, source); strings.HasPrefix(spelled, servicePrefix) {
@@ -102,7 +103,7 @@ func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.
 		ports = Ports{Protocol: f.Protocol, First: f.Local.Port(), Last: f.Local.Port()}
 		what = "port " + ports.String()
 	}
-	remedy := fmt.Sprintf("it needs the label %s%s=%s", LabelPrefix, ports, source)
+	remedy := fmt.Sprintf("it needs the label %s%s=%s", label.Allow, ports, source)
 	for _, r := range p.rulesOf(s) {
 		if r.Ports.Contains(f.Protocol, f.Local.Port()) {
 			remedy = fmt.Sprintf("add %s to its label %s", source, r.Key)

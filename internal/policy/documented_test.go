@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
@@ -16,7 +17,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 func TestTooManyRules(t *testing.T) {
 	labels := make(map[string]string)
 	for port := 1; port <= maxRules+1; port++ {
-		labels[fmt.Sprint(LabelPrefix, port)] = "any"
+		labels[fmt.Sprint(label.Allow.Key, port)] = "any"
 		if port < maxRules {
 			continue
 		}
@@ -36,8 +37,8 @@ func TestOwnTasksPassTheRules(t *testing.T) {
 
 func TestOnlyAValidAuditLiftsTheRules(t *testing.T) {
 	for audit, want := range map[string]int{"true": 0, "false": 1, "maybe": 1} {
-		if got := Enforced(map[string]string{"ovnd.allow.80": "api", LabelAudit: audit}); len(got) != want {
-			t.Errorf("with %s=%s the rules are %v", LabelAudit, audit, got)
+		if got := Enforced(map[string]string{"ovnd.allow.80": "api", label.Audit.Key: audit}); len(got) != want {
+			t.Errorf("with %s=%s the rules are %v", label.Audit, audit, got)
 		}
 	}
 }

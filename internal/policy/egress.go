@@ -4,11 +4,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 const (
-	// LabelEgress lists the hosts outside that a service or a container may reach, as for [ParseHosts].
-	LabelEgress = "ovnd.egress"
+	// EngineLabelEgress is "true" on nodes that enforce allowlists. Stored services have a constraint on it.
+	EngineLabelEgress = "ovnd.egress"
+	// EngineLabelIPv6 is "true" on all of ovnd's nodes. Only 0.12 reads it.
+	EngineLabelIPv6 = "ovnd.ipv6-label"
 	// EngineLabelAnyPublic is "true" on nodes that can read the entry *. Stored services have a constraint on it.
 	EngineLabelAnyPublic = "ovnd.egress-any"
 	// Audit is the value of --egress that asks for an audit instead of a list. It allows all hosts.
@@ -46,8 +50,7 @@ func EgressOf(labels map[string]string) (e Egress) {
 			e.Hosts = labels[key]
 		}
 	}
-	audited, _ := IsAudited(labels) // with an invalid value the list stays enforced
-	e.Audited = e.Limited && audited
+	e.Audited = e.Limited && label.Audit.Of(labels)
 	return e
 }
 
@@ -55,19 +58,19 @@ func EgressOf(labels map[string]string) (e Egress) {
 func CheckEgress(labels map[string]string) error {
 	for i, key := range egressKeys(labels) {
 		if i > 0 || !isEgressLabel(key) {
-			return fmt.Errorf("label %q: want one label %s for all hosts and ports, as in %[2]s=example.com,example.org:22", key, LabelEgress)
+			return fmt.Errorf("label %q: want one label %s for all hosts and ports, as in %[2]s=example.com,example.org:22", key, label.Egress)
 		}
 		if _, err := ParseHosts(labels[key]); err != nil {
-			return fmt.Errorf("label %s: %w", LabelEgress, err)
+			return fmt.Errorf("label %s: %w", label.Egress, err)
 		}
 	}
 	return nil
 }
 
-// egressKeys returns the sorted keys that are meant as [LabelEgress].
+// egressKeys returns the sorted keys that are meant as [label.Egress].
 func egressKeys(labels map[string]string) (keys []string) {
 	for key := range labels {
-		if hasStem(key, LabelEgress) {
+		if hasStem(key, label.Egress.Key) {
 			keys = append(keys, key)
 		}
 	}
@@ -75,7 +78,9 @@ func egressKeys(labels map[string]string) (keys []string) {
 	return keys
 }
 
-func isEgressLabel(key string) bool { return strings.EqualFold(strings.TrimSpace(key), LabelEgress) }
+func isEgressLabel(key string) bool {
+	return strings.EqualFold(strings.TrimSpace(key), label.Egress.Key)
+}
 
 // Entries returns the entries of the list, as the user wrote them.
 func (e Egress) Entries() []string { return splitList(e.Hosts) }
@@ -110,7 +115,7 @@ func (p *Policy) HostsOf(service string) (hosts *Hosts, audited bool) {
 // CommandToAllowHosts returns the command that adds entries to a service's list. missing has results of [HostEntry].
 func (e Egress) CommandToAllowHosts(service string, missing []string) string {
 	entries := slices.Concat(e.Entries(), Shorten(missing))
-	return fmt.Sprintf("ovnd service update --label-add '%s=%s' %s", LabelEgress, strings.Join(entries, ","), service)
+	return fmt.Sprintf("ovnd service update --label-add '%s=%s' %s", label.Egress, strings.Join(entries, ","), service)
 }
 
 // egressLosses describes a change that lets a service reach all outside hosts, or that removes entries from its list.
@@ -119,9 +124,9 @@ func egressLosses(name string, before, after *Egress) []string {
 	case before == nil, after == nil, !before.Enforced():
 		return nil
 	case !after.Limited:
-		return []string{fmt.Sprintf("service %s loses its label %s and reaches all hosts outside", name, LabelEgress)}
+		return []string{fmt.Sprintf("service %s loses its label %s and reaches all hosts outside", name, label.Egress)}
 	case after.Audited:
-		return []string{fmt.Sprintf("service %s reaches all hosts outside, because the label %s turns its label %s off", name, LabelAudit, LabelEgress)}
+		return []string{fmt.Sprintf("service %s reaches all hosts outside, because the label %s turns its label %s off", name, label.Audit, label.Egress)}
 	}
 	kept := make(map[string]bool)
 	for _, entry := range after.Entries() {
@@ -131,5 +136,5 @@ func egressLosses(name string, before, after *Egress) []string {
 	if len(lost) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("label %s of service %s no longer lists %.1000s", LabelEgress, name, strings.Join(lost, ", "))}
+	return []string{fmt.Sprintf("label %s of service %s no longer lists %.1000s", label.Egress, name, strings.Join(lost, ", "))}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/host/subnets"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
@@ -51,7 +52,7 @@ func ParseHosts(text string) (*Hosts, error) {
 	case len(entries) > maxHosts:
 		return h, fmt.Errorf("%d entries: a list can have at most %d; use *.NAME and ranges of addresses", len(entries), maxHosts)
 	case len(entries) == 1 && strings.EqualFold(entries[0], Audit):
-		return h, fmt.Errorf("%q is not a host: to audit a service's allowlist, add the label %s=true", entries[0], LabelAudit)
+		return h, fmt.Errorf("%q is not a host: to audit a service's allowlist, add the label %s=true", entries[0], label.Audit)
 	}
 	var errs []error
 	for _, entry := range entries {

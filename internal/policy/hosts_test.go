@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 const (
@@ -143,12 +144,12 @@ func TestEgressLabels(t *testing.T) {
 		want   Egress
 		valid  bool
 	}{
-		{map[string]string{LabelAudit: "true"}, Egress{}, true},
-		{map[string]string{LabelEgress: ""}, Egress{Limited: true}, true},
-		{map[string]string{" OVND.Egress": "a.test", LabelAudit: "yes"}, Egress{true, "a.test", true}, true},
-		{map[string]string{LabelEgress: "a.test", LabelAudit: "maybe"}, Egress{true, "a.test", false}, true},
+		{map[string]string{label.Audit.Key: "true"}, Egress{}, true},
+		{map[string]string{label.Egress.Key: ""}, Egress{Limited: true}, true},
+		{map[string]string{" OVND.Egress": "a.test", label.Audit.Key: "yes"}, Egress{true, "a.test", true}, true},
+		{map[string]string{label.Egress.Key: "a.test", label.Audit.Key: "maybe"}, Egress{true, "a.test", false}, true},
 		{map[string]string{"ovnd.egress.443": "a.test"}, Egress{Limited: true}, false},
-		{map[string]string{"ovnd.Egress": "a.test", LabelEgress: "b.test"}, Egress{true, "b.test", false}, false},
+		{map[string]string{"ovnd.Egress": "a.test", label.Egress.Key: "b.test"}, Egress{true, "b.test", false}, false},
 	} {
 		if got, err := EgressOf(tc.labels), CheckEgress(tc.labels); got != tc.want || (err == nil) != tc.valid {
 			t.Errorf("%v: got %+v, %v", tc.labels, got, err)
@@ -190,10 +191,10 @@ func TestShorten(t *testing.T) {
 }
 
 func TestLossesOfHosts(t *testing.T) {
-	before := NewService("api", map[string]string{LabelEgress: "a.test, b.test"})
+	before := NewService("api", map[string]string{label.Egress.Key: "a.test, b.test"})
 	for want, labels := range map[string]map[string]string{
-		"loses its label": nil, "turns its label": {LabelEgress: "a.test", LabelAudit: "true"}, "no longer lists b.test]": {LabelEgress: "A.test"},
-		"[]": {LabelEgress: "c.test b.test a.test"},
+		"loses its label": nil, "turns its label": {label.Egress.Key: "a.test", label.Audit.Key: "true"}, "no longer lists b.test]": {label.Egress.Key: "A.test"},
+		"[]": {label.Egress.Key: "c.test b.test a.test"},
 	} {
 		if got := fmt.Sprint(Losses(before, NewService("api", labels))); !strings.Contains(got, want) {
 			t.Errorf("%v: got %s, want %q", labels, got, want)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // CheckKeys refuses each label whose key differs from that of a rule, an allowlist or an audit only by invisible
@@ -15,7 +17,7 @@ func CheckKeys(labels map[string]string) error {
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		visible := strings.Map(keepVisible, key)
-		protects := isRuleKey(visible) || hasStem(visible, LabelEgress) || visible == LabelAudit
+		protects := isRuleKey(visible) || hasStem(visible, label.Egress.Key) || visible == label.Audit.Key
 		if protects && strings.ContainsFunc(strings.TrimSpace(key), isInvisible) {
 			errs = append(errs, fmt.Errorf("label %+q has an invisible character in its key: type the key again, as %s", key, visible))
 		}
@@ -39,10 +41,10 @@ func isInvisible(c rune) bool {
 // for other keys.
 func Subject(key string) string {
 	if r, err := parseRule(key, ""); err == nil {
-		return LabelPrefix + r.Ports.String()
+		return label.Allow.Key + r.Ports.String()
 	}
 	if isEgressLabel(key) {
-		return LabelEgress
+		return label.Egress.Key
 	}
 	return ""
 }

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // This file applies rules to sources that are given by name, for the flow log and "ovnd check". A source is a service's
@@ -143,7 +145,7 @@ func (p *Policy) CommandToAllow(service, source string, protocol uint8, port uin
 		return ""
 	}
 	ports := Ports{Protocol: protocol, First: port, Last: port}
-	key, sources := LabelPrefix+ports.String(), []string(nil)
+	key, sources := label.Allow.Key+ports.String(), []string(nil)
 	for _, r := range p.rulesOf(s) {
 		if r.Ports == ports {
 			key, sources = r.Key, r.Sources()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -199,7 +200,7 @@ func FuzzParseRules(f *testing.F) {
 	f.Add("1-2/udp", "10.0.0.0/8 any nodes m*")
 	f.Add("all", "")
 	f.Fuzz(func(t *testing.T, ports, sources string) {
-		labels := map[string]string{LabelPrefix + ports: sources}
+		labels := map[string]string{label.Allow.Key + ports: sources}
 		rules, err := ParseRules(labels)
 		if (err == nil) != (len(rules) == 1) {
 			t.Fatalf("%v, %v", rules, err)

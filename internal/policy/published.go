@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -120,7 +121,7 @@ func (p *Policy) listsPublished(s *service, client netip.Addr, protocol uint8, t
 
 // Guards reports whether a service's labels may make it refuse connections.
 func Guards(labels map[string]string) bool {
-	clients, _ := directory.ClientAddressOf(labels) // an invalid value has no effect
+	clients := label.ClientAddress.Of(labels)
 	return len(Enforced(labels)) > 0 || clients == directory.ClientAddressProxy
 }
 

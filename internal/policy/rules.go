@@ -13,13 +13,10 @@ import (
 	"unicode"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 const (
-	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
-	LabelPrefix = "ovnd.allow."
-	// LabelAudit is "true" on a service or container in audit mode: its rules and its allowlist report violations, but deny nothing.
-	LabelAudit = "ovnd.audit"
 	// LabelStack is Docker's label for the stack of a service.
 	LabelStack = "com.docker.stack.namespace"
 
@@ -140,27 +137,9 @@ func (r *Rule) Sources() []string {
 // String returns the rule as a label, KEY=SOURCES.
 func (r *Rule) String() string { return r.Key + "=" + strings.Join(r.Sources(), ",") }
 
-// IsAudited reports whether a service's labels turn on audit mode. With an error, it returns false.
-func IsAudited(labels map[string]string) (bool, error) { return boolLabel(labels, LabelAudit, false) }
-
-// boolLabel returns the value of a label, or byDefault if the label is missing or invalid.
-func boolLabel(labels map[string]string, key string, byDefault bool) (bool, error) {
-	value, given := labels[key]
-	switch strings.ToLower(strings.TrimSpace(value)) {
-	case "true", "yes", "on", "1":
-		return true, nil
-	case "false", "no", "off", "0":
-		return false, nil
-	}
-	if given {
-		return byDefault, fmt.Errorf("label %s=%q: want true or false", key, value)
-	}
-	return byDefault, nil
-}
-
 // Enforced is like [Labels], but returns nil for an audited service.
 func Enforced(all map[string]string) map[string]string {
-	if audited, _ := IsAudited(all); audited { // with an invalid value the rules stay enforced
+	if label.Audit.Of(all) { // with an invalid value the rules stay enforced
 		return nil
 	}
 	return Labels(all)
@@ -181,7 +160,7 @@ func Labels(all map[string]string) (rules map[string]string) {
 }
 
 // isRuleKey includes near misses: a typing error must not leave a service open.
-func isRuleKey(key string) bool { return hasStem(key, "ovnd.allow") }
+func isRuleKey(key string) bool { return hasStem(key, strings.TrimSuffix(label.Allow.Key, ".")) }
 
 func hasStem(key, stem string) bool {
 	key = strings.TrimSpace(key)
@@ -193,7 +172,7 @@ func hasStem(key, stem string) bool {
 func ParseRules(labels map[string]string) (rules []Rule, err error) {
 	labels = Labels(labels)
 	if len(labels) > maxRules {
-		return nil, fmt.Errorf("%d labels %s*: a service can have at most %d; use ranges of ports", len(labels), LabelPrefix, maxRules)
+		return nil, fmt.Errorf("%d labels %s*: a service can have at most %d; use ranges of ports", len(labels), label.Allow, maxRules)
 	}
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
@@ -208,13 +187,13 @@ func ParseRules(labels map[string]string) (rules []Rule, err error) {
 }
 
 func parseRule(key, value string) (r Rule, err error) {
-	ports, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(key)), LabelPrefix)
+	ports, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(key)), label.Allow.Key)
 	if !ok {
-		return r, fmt.Errorf("want %sPORT or %sall", LabelPrefix, LabelPrefix)
+		return r, fmt.Errorf("want %sPORT or %sall", label.Allow, label.Allow)
 	}
 	r.Key = strings.TrimSpace(key)
 	if r.Ports, err = ParsePorts(ports); err != nil {
-		return r, fmt.Errorf("after %q: %w", LabelPrefix, err)
+		return r, fmt.Errorf("after %q: %w", label.Allow, err)
 	}
 	sources := splitList(value)
 	if len(sources) > maxSources {

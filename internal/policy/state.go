@@ -26,12 +26,12 @@ type Service struct {
 	Name   string
 	Stack  string            `json:",omitempty"`
 	Labels map[string]string `json:",omitempty"` // only its enforced rules
-	// Audited are its rules while it has [LabelAudit].
+	// Audited are its rules while it has [label.Audit].
 	Audited map[string]string `json:",omitempty"`
 	// Subnets are those of its networks and the ingress network, if its rules list addresses or it has ProxyPorts.
 	Subnets []netip.Prefix `json:",omitzero"`
 	Egress  *Egress        `json:",omitempty"`
-	// IPv6 is the value of [LabelIPv6].
+	// IPv6 is the value of [label.IPv6].
 	IPv6          *bool                    `json:",omitempty"`
 	Balance       *directory.Balance       `json:",omitempty"`
 	ClientAddress *directory.ClientAddress `json:",omitempty"`

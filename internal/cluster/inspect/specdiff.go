@@ -4,6 +4,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -32,6 +33,6 @@ func asStored(s *swarmapi.ServiceSpec) *swarmapi.ServiceSpec {
 
 // TakesHeader reports whether a service has the label for the PROXY protocol.
 func TakesHeader(s *swarmapi.ServiceSpec) bool {
-	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // an invalid value has no effect
+	mode := label.ClientAddress.Of(s.Annotations.Labels)
 	return mode == directory.ClientAddressProxy
 }

@@ -7,14 +7,10 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
-
-func checkClientAddress(s *swarmapi.ServiceSpec) error {
-	_, err := directory.ClientAddressOf(s.Annotations.Labels)
-	return err
-}
 
 // targetPorts returns the sorted ports of a service's tasks that are published for a protocol.
 func targetPorts(s *swarmapi.ServiceSpec, protocol swarmapi.PortConfig_Protocol) (ports []uint16) {
@@ -32,34 +28,34 @@ func targetPorts(s *swarmapi.ServiceSpec, protocol swarmapi.PortConfig_Protocol)
 
 // warnClientAddress says where the label ovnd.client-address has no effect.
 func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
-	const label, useProxy = "label " + directory.LabelClientAddress, ": use the value proxy-protocol"
-	_, isSet := s.Annotations.Labels[directory.LabelClientAddress]
-	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // checkClientAddress reports the error
+	const useProxy = ": use the value proxy-protocol"
+	name := "label " + label.ClientAddress.Key
+	mode := label.ClientAddress.Of(s.Annotations.Labels)
 	effect := "tasks do not see the client's address if they run there, or if the client connects there"
 	switch c := s.Task.GetContainer(); {
-	case !isSet || mode == directory.ClientAddressNode:
+	case !label.ClientAddress.IsSet(s.Annotations.Labels) || mode == directory.ClientAddressNode:
 		return nil
 	case s.Endpoint == nil || len(s.Endpoint.Ports) == 0:
-		return []string{label + " has no effect without a published port"}
+		return []string{name + " has no effect without a published port"}
 	case mode == directory.ClientAddressProxy:
 		effect = "clients that connect there are refused, and no task runs there"
 		if forOthers(s) {
 			effect = "the tasks there accept a forged PROXY header"
 		}
 		if len(targetPorts(s, swarmapi.ProtocolUDP)) > 0 {
-			texts = append(texts, label+"=proxy-protocol has no effect on UDP ports: only the value keep works for UDP")
+			texts = append(texts, name+"=proxy-protocol has no effect on UDP ports: only the value keep works for UDP")
 		}
 	case c != nil && IsSidecar(c.Image):
-		return []string{label + "=keep has no effect on sidecars" + useProxy}
+		return []string{name + "=keep has no effect on sidecars" + useProxy}
 	case isInternal(sw, s):
-		return []string{label + "=keep cannot show the clients' own addresses, because all networks of the service are internal" + useProxy}
+		return []string{name + "=keep cannot show the clients' own addresses, because all networks of the service are internal" + useProxy}
 	case c != nil && !isPinned(c.Image): // containers get veth pairs instead
 		if bare := sw.nodesWhere(func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, model.EngineLabelTUN) == "false" }); len(bare) > 0 {
-			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", label, someNodes(bare), useProxy))
+			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", name, someNodes(bare), useProxy))
 		}
 	}
 	if docker := sw.nodesWhere(isDocker); len(docker) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot apply %s, so %s: that needs ovnd instead of Docker", someNodes(docker), label, effect))
+		texts = append(texts, fmt.Sprintf("%s cannot apply %s, so %s: that needs ovnd instead of Docker", someNodes(docker), name, effect))
 	}
 	return texts
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -31,25 +31,25 @@ const noDigests = "none"
 // ShowDeployed gives a stack's service the label by which the manager recognizes an edit of it.
 func ShowDeployed(s *swarm.ServiceSpec) {
 	if isDeploy(s.Labels) {
-		s.Labels = with(s.Labels, model.LabelDeployed, "")
+		s.Labels = with(s.Labels, label.Deployed, "")
 	}
 }
 
 func isDeploy(labels map[string]string) bool {
-	_, isEdit := labels[model.LabelDeployed]
+	_, isEdit := labels[label.Deployed]
 	return labels[policy.LabelStack] != "" && !isEdit
 }
 
 // subjectOf returns one spelling for the keys of a label that can protect a service, or "" for another label.
 func subjectOf(key string) string {
-	if key == LabelVolumes || key == model.LabelSlots {
+	if key == label.Volumes.Key || key == label.StableSlots.Key {
 		return key
 	}
 	return policy.Subject(key)
 }
 
 func protects(key, value string) bool {
-	return subjectOf(key) != "" && (key != LabelVolumes || value == VolumesPin) && (key != model.LabelSlots || value != "")
+	return subjectOf(key) != "" && (key != label.Volumes.Key || value == label.VolumesPin) && (key != label.StableSlots.Key || value != "")
 }
 
 func digestOf(key, value string) string {
@@ -64,17 +64,17 @@ func keepProtections(sent map[string]string, current *swarmapi.Service) (labels 
 	if current != nil {
 		have = current.Spec.Annotations
 	}
-	labels, record := without(sent, model.LabelDeployed), have.Labels[model.LabelDeployed]
+	labels, record := without(sent, label.Deployed), have.Labels[label.Deployed]
 	if isDeploy(sent) {
 		notices = keepHandSet(labels, have)
 		record = recordOf(sent)
 		// Rules that were only on trial must not come into force. Those of the file do, as it says.
-		if audit := cmp.Or(sent[policy.LabelAudit], have.Labels[policy.LabelAudit]); audit != "" && !hasPolicy(sent) && hasPolicy(labels) {
-			labels[policy.LabelAudit] = audit
+		if audit := cmp.Or(sent[label.Audit.Key], have.Labels[label.Audit.Key]); audit != "" && !hasPolicy(sent) && hasPolicy(labels) {
+			labels[label.Audit.Key] = audit
 		}
 	}
 	if record != "" {
-		labels = with(labels, model.LabelDeployed, record)
+		labels = with(labels, label.Deployed, record)
 	}
 	return labels, notices
 }
@@ -94,8 +94,8 @@ func recordOf(file map[string]string) string {
 // keepHandSet adds a service's protections that no deploy has set to a file's labels. One that the file has too
 // stays only if it was narrowed by hand, and the file's value has not changed since.
 func keepHandSet(file map[string]string, have swarmapi.Annotations) (notices []string) {
-	deployed := strings.Split(have.Labels[model.LabelDeployed], ",")
-	fileHasRules, isFirst := len(policy.Labels(file)) > 0, have.Labels[model.LabelDeployed] == ""
+	deployed := strings.Split(have.Labels[label.Deployed], ",")
+	fileHasRules, isFirst := len(policy.Labels(file)) > 0, have.Labels[label.Deployed] == ""
 	inFile := make(map[string]string) // keys, by their subjects
 	for key := range file {
 		if subject := subjectOf(key); subject != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -59,7 +59,7 @@ func TestDeployRemovesOnlyWhatADeployHasSet(t *testing.T) {
 			current.Spec.Annotations.Labels = sent.Labels
 		}
 		var got []string
-		for key, value := range without(current.Spec.Annotations.Labels, model.LabelDeployed) {
+		for key, value := range without(current.Spec.Annotations.Labels, label.Deployed) {
 			if name, ok := strings.CutPrefix(key, "ovnd."); ok {
 				got = append(got, name+"="+value)
 			}

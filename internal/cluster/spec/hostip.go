@@ -8,12 +8,12 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // hostIPLabels returns the keys of a service's labels that give a port its addresses, sorted.
 func hostIPLabels(labels map[string]string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(labels)), func(key string) bool { return !strings.HasPrefix(key, model.LabelHostIP) })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(labels)), func(key string) bool { return !strings.HasPrefix(key, label.HostIP.Key) })
 }
 
 func hasHostIPs(s *swarmapi.ServiceSpec) bool {
@@ -23,7 +23,7 @@ func hasHostIPs(s *swarmapi.ServiceSpec) bool {
 
 func hostIPLabel(p *swarmapi.PortConfig) string {
 	port := portFromAPI(p)
-	return model.HostIPLabel(port.Published, port.Protocol.String())
+	return label.HostIPKey(port.Published, port.Protocol.String())
 }
 
 // hostIPs returns the addresses at which a port opens. The zero address stands for the usual ones.
@@ -33,14 +33,8 @@ func hostIPs(p *swarmapi.PortConfig, labels map[string]string) (addrs []netip.Ad
 	if !ok || p.PublishMode != swarmapi.PublishModeHost {
 		return []netip.Addr{{}}, nil
 	}
-	for text := range strings.SplitSeq(list, ",") {
-		addr, err := netip.ParseAddr(strings.Trim(text, " []"))
-		if err != nil {
-			return nil, invalid("label %s: %q is not an IP address such as 127.0.0.1", key, text)
-		}
-		if addr = addr.Unmap(); !slices.Contains(addrs, addr) {
-			addrs = append(addrs, addr)
-		}
+	if addrs, err = label.ParseHostIPs(list); err != nil {
+		return nil, invalid("label %s: %v", key, err)
 	}
 	return addrs, nil
 }

@@ -6,7 +6,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
-	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // A server that expects a PROXY header believes whoever writes it. So a service may lose its header only together with
@@ -33,11 +33,11 @@ func checkHeaderRemoval(sw *Swarm, next *swarmapi.ServiceSpec, current *swarmapi
 	case runsSidecars(next): // no update replaces their applications
 		if len(servers) > 0 && len(targetPorts(next, swarmapi.ProtocolTCP)) > 0 {
 			return invalid(refusal+"remove the published TCP ports together with the label, change the applications' setting, and publish the ports again",
-				name, directory.LabelClientAddress)
+				name, label.ClientAddress.Key)
 		}
 	case slices.ContainsFunc(servers, func(t swarmapi.TaskSpec) bool { return sameServer(t, next.Task) }):
 		return invalid(refusal+`keep the label, or change the servers' setting in the same update. If that setting is in a file, edit the file and run "ovnd service update --force --label-rm %[2]s %[1]s"`,
-			name, directory.LabelClientAddress)
+			name, label.ClientAddress.Key)
 	}
 	return nil
 }

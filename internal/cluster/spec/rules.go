@@ -11,7 +11,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -24,8 +24,8 @@ const (
 	// constraint is not restarted.
 	rulesConstraint = "engine.labels." + LabelRules + "==true"
 	// egressConstraint does the same for a list of allowed hosts. Nodes that apply them have the engine label
-	// [policy.LabelEgress].
-	egressConstraint = "engine.labels." + policy.LabelEgress + "==true"
+	// [label.Egress].
+	egressConstraint = "engine.labels." + policy.EngineLabelEgress + "==true"
 	// anyPublicConstraint does the same for a list with the entry *.
 	anyPublicConstraint = "engine.labels." + policy.EngineLabelAnyPublic + "==true"
 	// sidecarImage is that of services whose program runs beside a node.
@@ -109,8 +109,6 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	p.add(errdefs.InvalidParameter(policy.CheckKeys(s.Annotations.Labels)))
 	_, err := policy.ParseRules(s.Annotations.Labels)
 	p.add(errdefs.InvalidParameter(err))
-	_, err = policy.IsAudited(s.Annotations.Labels)
-	p.add(errdefs.InvalidParameter(err))
 	for _, key := range slices.Sorted(maps.Keys(policy.Labels(s.Task.GetContainer().Labels))) {
 		p.add(invalid("label %q is on the containers, where it protects nothing: set it on the service, with --label or under deploy.labels", key))
 	}
@@ -118,10 +116,10 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 		return p.err()
 	}
 	if forOthers(s) {
-		p.add(invalid("Docker's nodes cannot enforce the labels %s*: remove them, or the constraint engine.labels.%s!=true", policy.LabelPrefix, LabelOvnd))
+		p.add(invalid("Docker's nodes cannot enforce the labels %s*: remove them, or the constraint engine.labels.%s!=true", label.Allow, LabelOvnd))
 	}
 	if isOnHost(s, networks) {
-		p.add(invalid("the labels %s* protect only overlay networks, and the service uses the host's network: remove the labels or --network host", policy.LabelPrefix))
+		p.add(invalid("the labels %s* protect only overlay networks, and the service uses the host's network: remove the labels or --network host", label.Allow))
 	}
 	return p.err()
 }
@@ -143,8 +141,8 @@ func (m *Manager) checkSlips(sw *Swarm, s *swarmapi.ServiceSpec, sent map[string
 func (m *Manager) checkNewSlips(sw *Swarm, s, before *swarmapi.ServiceSpec) error {
 	tasksBefore := cmp.Or(before.Task.GetContainer(), new(swarmapi.ContainerSpec))
 	var p problems
-	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnService, withoutRules(s.Annotations.Labels), before.Annotations.Labels)))
-	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
+	p.add(errdefs.InvalidParameter(label.CheckKeys(label.OnService, withoutRules(s.Annotations.Labels), before.Annotations.Labels)))
+	p.add(errdefs.InvalidParameter(label.CheckKeys(label.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
 	if !m.ForTests { // only the tests reach their published ports
 		p.add(checkPublishedRules(sw, s, before))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -18,11 +19,11 @@ import (
 // PolicyOf returns a service as rules see it. networks are all of the swarm.
 func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
 	own := policyOf(&s.Spec)
-	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)            // Docker or an earlier release may have accepted an invalid value
-	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels)       // the same
-	clients, _ := directory.ClientAddressOf(s.Spec.Annotations.Labels) // the same
+	ipv6 := label.IPv6.Of(s.Spec.Annotations.Labels)
+	balance := label.Balance.Of(s.Spec.Annotations.Labels)
+	clients := label.ClientAddress.Of(s.Spec.Annotations.Labels)
 	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
-	own.StableSlots = new(model.HasStableSlots(s.Spec.Annotations.Labels))
+	own.StableSlots = new(label.StableSlots.Of(s.Spec.Annotations.Labels))
 	own.DrainDelay, own.Volumes = new(drainDelayOf(&s.Spec)), VolumePatterns(&s.Spec)
 	own.DefaultDrainDelay = model.DefaultDrainDelayOf(s.Spec.Annotations.Labels)
 	if clients == directory.ClientAddressProxy {
@@ -156,7 +157,7 @@ func slipsOf(sw *Swarm, s *swarmapi.ServiceSpec) (slips []slip) {
 		if meant, problem := missedPorts(own, s.Endpoint.Ports, unruled, &r); problem != "" &&
 			!slices.ContainsFunc(rules, func(other policy.Rule) bool { return other.Ports == meant }) {
 			right := r
-			right.Key, right.Ports = policy.LabelPrefix+meant.String(), meant
+			right.Key, right.Ports = label.Allow.Key+meant.String(), meant
 			err := fmt.Errorf("label %s %s: write %s instead of %s. If the tasks listen on %s too, write both", r.Key, problem, &right, &r, r.Ports)
 			slips = append(slips, slip{ports: r.Ports, misses: true, err: errors.Join(err, own.CheckPublished([]policy.Rule{right}, meant))})
 		}

@@ -5,7 +5,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -18,19 +18,19 @@ func ClosedFirst(s *swarmapi.ServiceSpec, current *swarmapi.Service) *swarmapi.S
 	if !gainsRules && !gainsList || !mayRollBack(s, &current.Spec) {
 		return nil
 	}
-	wasAudited, _ := policy.IsAudited(current.Spec.Annotations.Labels) // then nothing of it was in force
+	wasAudited := label.Audit.Of(current.Spec.Annotations.Labels)
 	isTaken := func(key string) bool {
 		switch policy.Subject(key) {
 		case "":
-			return key == policy.LabelAudit
-		case policy.LabelEgress:
+			return key == label.Audit.Key
+		case label.Egress.Key:
 			return gainsList || wasAudited
 		}
 		return gainsRules || wasAudited
 	}
 	first := current.Spec.Copy()
-	labels := with(first.Annotations.Labels, model.LabelDeployed, s.Annotations.Labels[model.LabelDeployed])
-	maps.DeleteFunc(labels, func(key, value string) bool { return isTaken(key) || key == model.LabelDeployed && value == "" })
+	labels := with(first.Annotations.Labels, label.Deployed, s.Annotations.Labels[label.Deployed])
+	maps.DeleteFunc(labels, func(key, value string) bool { return isTaken(key) || key == label.Deployed && value == "" })
 	for key, value := range s.Annotations.Labels {
 		if isTaken(key) {
 			labels[key] = value

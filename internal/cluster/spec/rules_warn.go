@@ -9,7 +9,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
-	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -57,10 +57,10 @@ func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
 func ineffectiveLabels(s *swarmapi.ServiceSpec) (texts []string) {
 	labels := s.Annotations.Labels
 	own := policy.Labels(labels)
-	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOf(labels).Limited {
-		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
+	if label.Audit.Of(labels) && len(own) == 0 && !policy.EgressOf(labels).Limited {
+		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, label.Audit))
 	}
-	for _, key := range []string{directory.LabelWay, directory.LabelBalance} {
+	for _, key := range []string{label.VIP.Key, label.Balance.Key} {
 		if _, asked := labels[key]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
 			texts = append(texts, fmt.Sprintf("label %s has no effect, because a service in endpoint mode dnsrr has no VIP", key))
 		}

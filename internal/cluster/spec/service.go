@@ -132,7 +132,6 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	var p problems
 	p.add(checkRules(&s, nets))
 	p.add(checkEgress(&s, nets))
-	p.add(checkIPv6(&s))
 	p.add(checkHostIPs(&s))
 	p.add(checkSidecar(&s))
 	p.add(checkSlots(&s))

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"github.com/moby/swarmkit/v2/template"
 
-	"github.com/ovnd/ovnd/internal/image/owners"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -40,15 +40,7 @@ const (
 func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	var p problems
 	p.add(checkEndpointSpec(s.Endpoint))
-	p.add(checkUsers(s.Annotations.Labels))
-	if c := s.Task.GetContainer(); c != nil {
-		p.add(checkUsers(c.Labels))
-	}
-	p.add(checkBalance(s))
-	p.add(checkClientAddress(s))
-	p.add(checkDrainDelay(s))
-	p.add(checkWay(s.Annotations.Labels))
-	p.add(checkVolumePolicy(s))
+	p.add(label.CheckValues(label.OnService, s.Annotations.Labels))
 	if s.Task.Placement != nil {
 		for _, c := range s.Task.Placement.Constraints {
 			p.add(checkConstraint(c))
@@ -71,6 +63,7 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 		if d, err := gogotypes.DurationFromProto(c.StopGracePeriod); err == nil && d < 0 {
 			p.addf("--stop-grace-period %v: it must not be negative", d)
 		}
+		p.add(label.CheckValues(label.OnTask, c.Labels))
 		p.add(checkCommand(c))
 		p.add(checkTemplates(s, c))
 		p.add(checkHosts(c.Hosts))
@@ -79,22 +72,6 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 		}
 	}
 	return p.err()
-}
-
-// checkUsers refuses unknown values of the label ovnd.users.
-func checkUsers(labels map[string]string) error {
-	_, err := owners.EmulationOf(labels)
-	return err
-}
-
-// checkWay refuses unknown values of the label ovnd.vip.
-func checkWay(labels map[string]string) error {
-	value, asked := labels[directory.LabelWay]
-	way, err := directory.ParseWay(value)
-	if err == nil && asked && way == directory.DefaultWay {
-		err = fmt.Errorf("label %s is empty: want %s or %s", directory.LabelWay, directory.Proxied, directory.Direct)
-	}
-	return err
 }
 
 // constraintKeys are the keys of constraints that SwarmKit knows.

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 	"github.com/moby/swarmkit/v2/template"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -91,7 +92,7 @@ func translate(t *swarmapi.Task) (_ *model.Task, err error) {
 		Hosts:         spec.Hosts,
 		ServiceLabels: t.ServiceAnnotations.Labels,
 	}
-	if task.Way, err = directory.ParseWay(task.ServiceLabels[directory.LabelWay]); err != nil {
+	if task.Way, err = label.VIP.Parse(task.ServiceLabels); err != nil && task.ServiceLabels[label.VIP.Key] != "" {
 		return nil, err
 	}
 	task.Image, task.Command = imageNames(spec.Image)

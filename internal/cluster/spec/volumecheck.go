@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -294,7 +295,7 @@ func (c *volumeCheck) checkExternal(w *wantedVolume) (warning string, err error)
 // mayLeave reports whether a task may start on a node without its volume, although another node has that.
 func (c *volumeCheck) mayLeave(w *wantedVolume) bool {
 	if policy := VolumePolicy(&c.spec.Annotations, &c.spec.Task); policy != "" {
-		return policy == VolumesAny
+		return policy == label.VolumesAny
 	}
 	r := c.spec.GetReplicated()
 	return !w.ReadOnly && r != nil && r.Replicas > 1 && !w.mentions(".Task.Slot")

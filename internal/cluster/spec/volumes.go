@@ -9,28 +9,21 @@ import (
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/label"
 )
 
-const (
-	// LabelVolumes is the label of a service that says what its named volumes mean for the
-	// placement of its tasks: VolumesPin or VolumesAny. Without it each slot stays with the volumes that it can write to.
-	LabelVolumes = "ovnd.volumes"
-	// VolumesPin keeps a slot also with the volumes that it only reads, and lets all slots share one copy of a volume.
-	VolumesPin = "pin"
-	// VolumesAny says that any node's copy of the volumes will do, as for caches. Placement is Swarm's.
-	VolumesAny = "any"
-	// LabelVolumePrefix and the name of a volume are the label of a node that has the volume.
-	LabelVolumePrefix = "ovnd.volume."
-)
+// LabelVolumePrefix and the name of a volume are the label of a node that has the volume.
+const LabelVolumePrefix = "ovnd.volume."
 
-// VolumePolicy returns the value of LabelVolumes among the labels of a service, or else of its
+// VolumePolicy returns the value of label.Volumes among the labels of a service, or else of its
 // containers: stack files have both, and people mix them up.
 func VolumePolicy(service *swarmapi.Annotations, t *swarmapi.TaskSpec) string {
 	c := t.GetContainer()
 	if c == nil {
 		return ""
 	}
-	return cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
+	return cmp.Or(service.Labels[label.Volumes.Key], c.Labels[label.Volumes.Key])
 }
 
 // perRun matches templates that give each node or each task a volume of its own.
@@ -68,16 +61,16 @@ func TaskVolumes(t *swarmapi.Task) []string { return expandVolumes(t, LocalVolum
 
 // PinnedVolumes returns those of TaskVolumes that keep a task's slot on their node. policy is its service's VolumePolicy.
 func PinnedVolumes(t *swarmapi.Task, policy string) []string {
-	if policy == VolumesAny {
+	if policy == label.VolumesAny {
 		return nil
 	}
-	return expandVolumes(t, localVolumes(&t.Spec, policy == VolumesPin))
+	return expandVolumes(t, localVolumes(&t.Spec, policy == label.VolumesPin))
 }
 
 // PinsTasks reports whether a service's tasks may be tied to their nodes, so that they should go on after an outage.
 func PinsTasks(s *swarmapi.ServiceSpec) bool {
 	if policy := VolumePolicy(&s.Annotations, &s.Task); policy != "" {
-		return policy == VolumesPin
+		return policy == label.VolumesPin
 	}
 	return hasStableSlots(s) || !IsGlobal(s) && len(localVolumes(&s.Task, false)) > 0
 }
@@ -117,14 +110,6 @@ func VolumesOnNode(t *swarmapi.Task, n *swarmapi.Node) []string {
 
 // IsGlobal reports whether a service has a task on each node.
 func IsGlobal(s *swarmapi.ServiceSpec) bool { return s.GetGlobal() != nil || s.GetGlobalJob() != nil }
-
-// checkVolumePolicy refuses unknown values of LabelVolumes.
-func checkVolumePolicy(s *swarmapi.ServiceSpec) error {
-	if v := VolumePolicy(&s.Annotations, &s.Task); v != "" && v != VolumesPin && v != VolumesAny {
-		return fmt.Errorf("label %s=%s: want %s or %s", LabelVolumes, v, VolumesPin, VolumesAny)
-	}
-	return nil
-}
 
 // warnOtherVolumes returns a warning for each target at which an update replaces a named volume.
 func warnOtherVolumes(old, s *swarmapi.ServiceSpec) (warnings []string) {

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/api/naming"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -21,7 +22,7 @@ volume or of the node ends that tie.
 
 A new slot takes a copy of its volumes that no other slot of its service has: that is how a stack finds its data after
 "stack rm", and how two services share a volume. Without such a copy the scheduler chooses, so replicas spread. With
-spec.VolumesPin the slots of one service share a copy too. */
+label.VolumesPin the slots of one service share a copy too. */
 
 // A choice says where a task goes. If it is zero, the scheduler chooses.
 type choice struct {
@@ -38,7 +39,7 @@ func (p *volumePlan) choose(t *swarmapi.Task) choice {
 	if m := p.moveOf(t); m != nil && m.holdsTasks() {
 		return choice{wait: m.describe(p.nodes), isBrief: true}
 	}
-	if len(p.mounts(t).all) == 0 || p.policies[t.ServiceID] == spec.VolumesAny {
+	if len(p.mounts(t).all) == 0 || p.policies[t.ServiceID] == label.VolumesAny {
 		return choice{}
 	}
 	home := p.homeOf(t)
@@ -63,7 +64,7 @@ func (p *volumePlan) choose(t *swarmapi.Task) choice {
 
 // sharesCopy reports whether the slots of a task's service use the same copy of a volume.
 func (p *volumePlan) sharesCopy(t *swarmapi.Task) bool {
-	return p.policies[t.ServiceID] == spec.VolumesPin
+	return p.policies[t.ServiceID] == label.VolumesPin
 }
 
 // hasSiblings reports whether another slot of a task's service mounts a volume.

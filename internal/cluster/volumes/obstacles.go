@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // obstacle returns why a node cannot take a task now, or "".
@@ -62,7 +63,7 @@ func hostnames(nodes []*swarmapi.Node) string {
 // moveAdvice says how a task gets away from a node that runs.
 func moveAdvice(volume string) string {
 	return fmt.Sprintf(`To run the task on another node, use "ovnd volume move %s NODE". If the volume is a cache, give the service the label %s=%s`,
-		volume, spec.LabelVolumes, spec.VolumesAny)
+		volume, label.Volumes.Key, label.VolumesAny)
 }
 
 // remedies returns sentences on how a task can go on without the node that has its volumes.

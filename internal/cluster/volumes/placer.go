@@ -15,6 +15,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wakeup"
 )
@@ -100,9 +101,9 @@ func concernsVolumes(ev any) bool {
 	case swarmapi.EventDeleteTask:
 		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
 	case swarmapi.EventDeleteService:
-		return model.HasStableSlots(ev.Service.Spec.Annotations.Labels)
+		return label.StableSlots.Of(ev.Service.Spec.Annotations.Labels)
 	case swarmapi.EventUpdateService:
-		if ev.OldService != nil && model.HasStableSlots(ev.OldService.Spec.Annotations.Labels) {
+		if ev.OldService != nil && label.StableSlots.Of(ev.OldService.Spec.Annotations.Labels) {
 			return true
 		}
 		service, task = &ev.Service.Spec.Annotations, &ev.Service.Spec.Task
@@ -115,7 +116,7 @@ func concernsVolumes(ev any) bool {
 	default:
 		return true
 	}
-	return len(spec.LocalVolumes(task)) > 0 || spec.VolumePolicy(service, task) == spec.VolumesPin || model.HasStableSlots(service.Labels)
+	return len(spec.LocalVolumes(task)) > 0 || spec.VolumePolicy(service, task) == label.VolumesPin || label.StableSlots.Of(service.Labels)
 }
 
 // markOutages makes the changes of reviewOutages.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -93,7 +94,7 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 	}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
-		if model.HasStableSlots(s.Spec.Annotations.Labels) {
+		if label.StableSlots.Of(s.Spec.Annotations.Labels) {
 			plan.stable[s.ID] = s.Spec.GetReplicated()
 		}
 		if !holds && plan.stable[s.ID] == nil && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {

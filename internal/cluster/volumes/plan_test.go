@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/cluster/inspect"
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
@@ -22,7 +23,7 @@ const (
 )
 
 var (
-	stable   = labelled(model.LabelSlots, model.SlotsStable)
+	stable   = labelled(label.StableSlots.Key, "stable")
 	perSlot  = mounting("db-{{.Task.Slot}}")
 	withData = mounting("data")
 )
@@ -55,7 +56,7 @@ func TestWhatMayMove(t *testing.T) {
 		prepare func(*testSwarm)
 		options []option
 	}{
-		"a cache":                     {options: []option{withData, labelled(spec.LabelVolumes, spec.VolumesAny)}},
+		"a cache":                     {options: []option{withData, labelled(label.Volumes.Key, label.VolumesAny)}},
 		"a reader":                    {options: []option{mounting("data:ro")}},
 		"a directory of the machines": {prepare: bind, options: []option{withData}},
 	} {
@@ -119,7 +120,7 @@ func TestScalingNeverWaitsForAnOldCopy(t *testing.T) {
 
 func TestPinSharesOneCopy(t *testing.T) {
 	inSwarm(t, "a b c", func(s *testSwarm) {
-		s.deploy("db", withData, scale(3), labelled(spec.LabelVolumes, spec.VolumesPin))
+		s.deploy("db", withData, scale(3), labelled(label.Volumes.Key, label.VolumesPin))
 		node := s.places("db")[0]
 		s.expect("db", strings.Join(slices.Repeat([]string{node}, 3), " "))
 	})
@@ -176,7 +177,7 @@ func TestConstraintAgainstTheDataIsRefused(t *testing.T) {
 		if err := refusal(elsewhere); err == nil || !strings.Contains(err.Error(), "ovnd volume move data") {
 			t.Errorf("a constraint that excludes the data: %v", err)
 		}
-		err := errors.Join(refusal(placed(0, "node.id==a")), refusal(elsewhere, scale(0)), refusal(elsewhere, labelled(spec.LabelVolumes, spec.VolumesAny)))
+		err := errors.Join(refusal(placed(0, "node.id==a")), refusal(elsewhere, scale(0)), refusal(elsewhere, labelled(label.Volumes.Key, label.VolumesAny)))
 		s.choose("b", "data")
 		if err := errors.Join(err, refusal(elsewhere)); err != nil {
 			t.Error(err)
@@ -246,7 +247,7 @@ func TestEphemeralNodesComeLast(t *testing.T) {
 		s.join("e", inspect.LabelEphemeral)
 		s.deploy("db", perSlot, scale(2))
 		s.expect("db", "a a")
-		s.deploy("cache", mounting("cache"), scale(2), labelled(spec.LabelVolumes, spec.VolumesAny))
+		s.deploy("cache", mounting("cache"), scale(2), labelled(label.Volumes.Key, label.VolumesAny))
 		s.expectSpread("cache", "a e")
 		s.deploy("large", mounting("large-{{.Task.Slot}}"), scale(2), func(s *swarmapi.ServiceSpec) {
 			s.Task.Resources = &swarmapi.ResourceRequirements{Reservations: &swarmapi.Resources{MemoryBytes: 1 << 30}}

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/testutils"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/unexported"
 )
 
@@ -35,7 +36,7 @@ func newLeader(t *testing.T, prepare func(*swarmapi.ServiceSpec)) *leader {
 	l.elect()
 	t.Cleanup(func() { l.stepDown(); _ = l.Store.Close() })
 	s := &swarmapi.Service{ID: "db", SpecVersion: &swarmapi.Version{}}
-	s.Spec.Annotations = swarmapi.Annotations{Name: "db", Labels: map[string]string{spec.LabelVolumes: spec.VolumesPin}}
+	s.Spec.Annotations = swarmapi.Annotations{Name: "db", Labels: map[string]string{label.Volumes.Key: label.VolumesPin}}
 	s.Spec.Task.Runtime = &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Mounts: []swarmapi.Mount{{Type: swarmapi.MountTypeVolume, Source: "data"}}}}
 	scale(1)(&s.Spec)
 	if prepare != nil {
@@ -187,7 +188,7 @@ func TestResume(t *testing.T) {
 	never := func(s *swarmapi.ServiceSpec) {
 		s.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone}
 	}
-	unpin := func(s *swarmapi.ServiceSpec) { s.Annotations.Labels[spec.LabelVolumes] = spec.VolumesAny }
+	unpin := func(s *swarmapi.ServiceSpec) { s.Annotations.Labels[label.Volumes.Key] = label.VolumesAny }
 	bare := func(s *swarmapi.ServiceSpec) { s.Task.GetContainer().Mounts = nil }
 	change := func(changes ...func(*swarmapi.ServiceSpec)) func(*leader) {
 		return func(l *leader) { l.changeService(changes...) }

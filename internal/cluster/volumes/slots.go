@@ -10,7 +10,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // Addrs has the addresses of a stable slot, by the ID of their network.
@@ -18,7 +18,7 @@ type Addrs map[string]netip.Addr
 
 // isStable reports whether a task was created for a stable slot.
 func isStable(t *swarmapi.Task) bool {
-	return t.Slot > 0 && t.JobIteration == nil && model.HasStableSlots(t.ServiceAnnotations.Labels)
+	return t.Slot > 0 && t.JobIteration == nil && label.StableSlots.Of(t.ServiceAnnotations.Labels)
 }
 
 // SlotAddrs returns the addresses that a released task requests from the allocator.

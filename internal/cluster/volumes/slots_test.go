@@ -7,7 +7,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // oneReplica says that the service of slotTask has one stable slot.
@@ -17,7 +17,7 @@ var oneReplica = map[string]*swarmapi.ReplicatedService{"db": {Replicas: 1}}
 func slotTask(id, node string, state, desired swarmapi.TaskState) *swarmapi.Task {
 	return &swarmapi.Task{
 		ID: id, ServiceID: "db", Slot: 1, NodeID: node, DesiredState: desired, Status: swarmapi.TaskStatus{State: state},
-		ServiceAnnotations: swarmapi.Annotations{Labels: map[string]string{model.LabelSlots: model.SlotsStable}},
+		ServiceAnnotations: swarmapi.Annotations{Labels: map[string]string{label.StableSlots.Key: "stable"}},
 		Spec:               swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: new(swarmapi.ContainerSpec)}},
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -117,7 +118,7 @@ type members struct {
 // readMembers returns nil unless the service has stable slots.
 func readMembers(tx store.ReadTx, serviceID string) *members {
 	s := store.GetService(tx, serviceID)
-	if s == nil || !model.HasStableSlots(s.Spec.Annotations.Labels) || s.Spec.GetReplicated() == nil {
+	if s == nil || !label.StableSlots.Of(s.Spec.Annotations.Labels) || s.Spec.GetReplicated() == nil {
 		return nil
 	}
 	m := &members{tx: tx, service: s, slots: make([][]*swarmapi.Task, min(s.Spec.GetReplicated().Replicas, model.MaxStableSlots))}

@@ -14,7 +14,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // A quorum is a leader whose service has three stable slots, on the nodes a, b and c. The version of a task is its
@@ -34,7 +34,7 @@ func inQuorum(t *testing.T, test func(*quorum)) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			q := &quorum{leader: newLeader(t, func(s *swarmapi.ServiceSpec) {
-				s.Annotations.Labels = map[string]string{model.LabelSlots: model.SlotsStable}
+				s.Annotations.Labels = map[string]string{label.StableSlots.Key: "stable"}
 				s.Task.GetContainer().Mounts[0].Source = "data-{{.Task.Slot}}"
 				s.Update = &swarmapi.UpdateConfig{Parallelism: 1, FailureAction: swarmapi.UpdateConfig_CONTINUE}
 			})}

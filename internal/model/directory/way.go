@@ -1,13 +1,7 @@
 package directory
 
-import "fmt"
-
-// LabelWay is the label of a service that selects how connections to its VIPs are
-// carried.
-const LabelWay = "ovnd.vip"
-
-// A Way says how connections to a service's VIPs are carried. The numbers are those in
-// gossip's records.
+// A Way says how connections to a service's VIPs are carried. The label ovnd.vip selects it. The numbers
+// are those in gossip's records.
 type Way uint8
 
 const (
@@ -20,16 +14,6 @@ const (
 	// addresses in their packets (NAT). Connections of other clients are proxied.
 	Direct
 )
-
-// ParseWay parses a value of [LabelWay]. "" is DefaultWay.
-func ParseWay(s string) (Way, error) {
-	for _, w := range []Way{DefaultWay, Proxied, Direct} {
-		if s == w.String() {
-			return w, nil
-		}
-	}
-	return DefaultWay, fmt.Errorf("label %s=%s: want %s or %s", LabelWay, s, Proxied, Direct)
-}
 
 // String returns "proxy", "direct" or "".
 func (w Way) String() string {

@@ -2,21 +2,10 @@ package directory
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 )
 
-func TestParseWay(t *testing.T) {
-	for s, want := range map[string]Way{"": DefaultWay, "proxy": Proxied, "direct": Direct} {
-		if got, err := ParseWay(s); err != nil || got != want || got.String() != s {
-			t.Errorf("ParseWay(%q) = %v, %v", s, got, err)
-		}
-	}
-	for _, s := range []string{"Proxy", "ipvs", "direct "} {
-		if _, err := ParseWay(s); err == nil || !strings.Contains(err.Error(), LabelWay) || !strings.Contains(err.Error(), "want proxy or direct") {
-			t.Errorf("ParseWay(%q): error %v, want one with the label and the valid values", s, err)
-		}
-	}
+func TestIsDirect(t *testing.T) {
 	if !DefaultWay.IsDirect() || !Direct.IsDirect() || Proxied.IsDirect() {
 		t.Error("IsDirect is wrong for a way")
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/image/owners"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/dockerfields"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -37,13 +37,13 @@ func (s *Store) checkOptions(rec *record, imageLabels map[string]string) (warnin
 	if keys := slices.Sorted(maps.Keys(policy.Labels(rec.Config.Labels))); len(keys) > 0 {
 		return nil, invalidOption("label %q protects nothing on a container, because only services have rules: remove it, or run the container as a service with this label", keys[0])
 	}
-	if _, err := owners.EmulationOf(rec.Config.Labels); err != nil {
+	if _, err := label.Users.Parse(rec.Config.Labels); err != nil {
 		return nil, invalidOption("%v", err)
 	}
 	if err := checkEgress(rec); err != nil {
 		return nil, err
 	}
-	if err := model.CheckLabels(model.OnContainer, rec.Config.Labels, imageLabels); err != nil {
+	if err := label.CheckKeys(label.OnContainer, rec.Config.Labels, imageLabels); err != nil {
 		return nil, invalidOption("%v", err)
 	}
 	for _, settings := range rec.Networks {
@@ -96,7 +96,7 @@ func checkEgress(rec *record) error {
 	mode := rec.HostConfig.NetworkMode
 	sharesNetwork := mode.IsHost() || mode.IsContainer()
 	if sharesNetwork && policy.EgressOf(rec.Config.Labels).Limited {
-		return invalidOption("label %s cannot be combined with --network %s, because the container has no network of its own: remove one of them", policy.LabelEgress, mode)
+		return invalidOption("label %s cannot be combined with --network %s, because the container has no network of its own: remove one of them", label.Egress, mode)
 	}
 	return nil
 }

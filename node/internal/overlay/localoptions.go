@@ -7,7 +7,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
@@ -20,7 +20,7 @@ func CheckLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 	if req.Scope != "" && req.Scope != ScopeLocal {
 		return "", invalidNetwork("invalid scope %q: a network of driver bridge has scope local", req.Scope)
 	}
-	if err := model.CheckLabels(model.OnNetwork, req.Labels, nil); err != nil {
+	if err := label.CheckKeys(label.OnNetwork, req.Labels, nil); err != nil {
 		return "", invalidNetwork("%v", err)
 	}
 	ignored, err := dockerfields.CheckBridge(req.Options, req.Internal)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wakeup"
@@ -36,7 +37,7 @@ func (d *drainDelay) setting(spec *model.Task) (length time.Duration, isDefault 
 	if length := model.DefaultDrainDelayOf(spec.ServiceLabels); length != nil {
 		return *length, true
 	}
-	length, _ = model.DrainDelayOf(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+	length = label.DrainDelay.Of(spec.ServiceLabels)
 	return length, false
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -24,7 +24,7 @@ func TestRestoredDrainDelay(t *testing.T) {
 		"clock set back": {drainDelay{Began: time.Now().Add(time.Hour)}, stateDelaying, 3 * time.Minute},
 	} {
 		rec := serviceRecord()
-		rec.Task.Ready, rec.Task.DrainDelay, rec.Task.Task.ServiceLabels = true, tt.saved, map[string]string{model.LabelDrainDelay: "3m"}
+		rec.Task.Ready, rec.Task.DrainDelay, rec.Task.Task.ServiceLabels = true, tt.saved, map[string]string{label.DrainDelay.Key: "3m"}
 		saved, err := json.Marshal(rec.task(r, r.membership).recordLocked())
 		if rec = new(record); err != nil || json.Unmarshal(saved, rec) != nil {
 			t.Fatalf("%s: %s, %v", name, saved, err)
@@ -51,8 +51,8 @@ func TestDefaultDrainDelay(t *testing.T) {
 		"cached, alone":           {cached: true},
 		"proxy":                   {labels: map[string]string{traefik: "true"}, replica: "here", cached: true, want: 20 * time.Second},
 		"proxy, alone":            {labels: map[string]string{traefik: "true"}},
-		"label turns it off":      {labels: map[string]string{traefik: "true", model.LabelDrainDelay: "0s"}, replica: "here", cached: true},
-		"label, alone":            {labels: map[string]string{model.LabelDrainDelay: "3s"}, want: 3 * time.Second},
+		"label turns it off":      {labels: map[string]string{traefik: "true", label.DrainDelay.Key: "0s"}, replica: "here", cached: true},
+		"label, alone":            {labels: map[string]string{label.DrainDelay.Key: "3s"}, want: 3 * time.Second},
 		"both stop with a node":   {replica: "here", cached: true, nodeStops: true},
 		"replica outlives a node": {replica: "there", cached: true, nodeStops: true, want: directory.AnswerLife},
 	} {

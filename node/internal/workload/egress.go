@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/node/config"
@@ -82,7 +83,7 @@ func (r *Runner) whyUnlimited(bare, sharesNetwork bool) error {
 	default:
 		return nil
 	}
-	return cerrdefs.ErrInvalidArgument.WithMessage("label " + policy.LabelEgress + " cannot hold, because " + reason)
+	return cerrdefs.ErrInvalidArgument.WithMessage("label " + label.Egress.Key + " cannot hold, because " + reason)
 }
 
 func (ns *namespace) setEgress(e policy.Egress) {
@@ -107,7 +108,7 @@ func (ns *namespace) blameEgress(exit model.Exit) model.Exit {
 	if ns.info.owner != ownerService || exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
 		return exit
 	}
-	exit.Error = fmt.Sprintf("its label %s has denied %s", policy.LabelEgress, strings.Join(denied[:min(len(denied), maxNamed)], ", "))
+	exit.Error = fmt.Sprintf("its label %s has denied %s", label.Egress, strings.Join(denied[:min(len(denied), maxNamed)], ", "))
 	if len(denied) > maxNamed {
 		exit.Error += ` and more: see "ovnd flows --denied"`
 	}

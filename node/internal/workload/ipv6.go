@@ -13,9 +13,9 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
-	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/internal/overlay"
 )
@@ -80,7 +80,7 @@ func disablesIPv6(sysctls map[string]string, device string) bool {
 
 // labelDisablesIPv6 reports whether a task's service had IPv6 turned off when the task was created.
 func labelDisablesIPv6(spec *model.Task) bool {
-	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+	on := label.IPv6.Of(spec.ServiceLabels)
 	return !on
 }
 
@@ -101,7 +101,7 @@ func (t *Task) applyIPv6Label(on *bool) (retry <-chan struct{}) {
 		return t.connected
 	case err != nil:
 		t.net.noIPv6 = was // the next change of the policy tries again
-		t.warn("apply the label "+policy.LabelIPv6, err)
+		t.warn("apply the label "+label.IPv6.Key, err)
 	case !changed:
 		t.warn("save its record", t.saveLocked())
 	}

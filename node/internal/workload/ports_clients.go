@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 	"github.com/ovnd/ovnd/netstack"
@@ -43,7 +44,7 @@ func newPortTarget(t *taskInfo, ns *namespace) *portTarget {
 	pt.markPlugged = sync.OnceFunc(func() { close(pt.plugged) })
 	setting, view := new(clientSetting), new(clientaddr.View)
 	if t.owner == ownerService {
-		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+		setting.Label = label.ClientAddress.Of(t.spec.ServiceLabels)
 		setting.SpecVersion = t.spec.SpecVersion
 		for _, nw := range t.spec.Networks {
 			view.Subnets = append(view.Subnets, nw.Addrs...)

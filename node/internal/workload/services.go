@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/cluster"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -74,8 +74,8 @@ func serviceRequest(spec *model.Task) Request {
 	}
 	for _, nw := range networks {
 		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
-		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
-		b.StableSlots = model.HasStableSlots(spec.ServiceLabels)
+		b.Balance = label.Balance.Of(spec.ServiceLabels)
+		b.StableSlots = label.StableSlots.Of(spec.ServiceLabels)
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -73,7 +74,7 @@ func (t *Task) awaitAddrs(ctx context.Context) error {
 	t.mu.Lock()
 	isNew := t.state.isNew()
 	t.mu.Unlock()
-	if !isNew || !model.HasStableSlots(t.spec.ServiceLabels) {
+	if !isNew || !label.StableSlots.Of(t.spec.ServiceLabels) {
 		return nil
 	}
 	for end := time.Now().Add(gossipPatience); ; {

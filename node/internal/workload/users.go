@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/image/layers"
 	"github.com/ovnd/ovnd/internal/image/owners"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/sandbox"
 	rootfs "github.com/ovnd/ovnd/internal/sandbox/container"
 )
@@ -32,7 +33,8 @@ func emulationFor(req *Request, c *sandbox.Container, img *image.Image) (owners.
 	case o != nil && o.FixedIDs:
 		return owners.EmulateNone, nil
 	}
-	asked, err := owners.EmulationOf(req.Spec.Labels, req.Spec.ServiceLabels, img.Config.Config.Labels)
+	value, err := label.Users.Parse(req.Spec.Labels, req.Spec.ServiceLabels, img.Config.Config.Labels)
+	asked := owners.Emulation(value)
 	if err != nil || asked == owners.EmulateAll || asked == owners.EmulateNone {
 		return asked, err
 	}

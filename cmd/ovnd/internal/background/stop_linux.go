@@ -14,7 +14,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // StopAt stops the node that answers at the API's address, and waits for the end of its process. It writes to
@@ -37,7 +37,7 @@ func StopAt(ctx context.Context, host string, progress io.Writer) error {
 	}
 	delay := time.Duration(resp.DrainDelay) * time.Second
 	if delay > 0 {
-		fmt.Fprintf(progress, "Waiting %v for tasks to drain (label %s).\n", delay, model.LabelDrainDelay)
+		fmt.Fprintf(progress, "Waiting %v for tasks to drain (label %s).\n", delay, label.DrainDelay)
 	}
 	if processErr != nil {
 		return fmt.Errorf("the node is stopping, but this process cannot wait for its end: %w", processErr)

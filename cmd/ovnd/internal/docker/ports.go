@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -42,7 +43,7 @@ func (d *dockerCLI) extendPorts(cmd *cobra.Command, suffix string) {
 			return nil
 		}
 		d.c.Warn([]string{"a port with an address opens only on the node that runs the task, so each node can run only one task of the service"})
-		for label, addrs := range ports.addrs {
+		for key, addrs := range ports.addrs {
 			err = errors.Join(err, cmd.Flags().Set("container-label"+suffix, label+"="+strings.Join(addrs, ",")))
 		}
 		return errors.Join(err, cmd.Flags().Set("constraint"+suffix, model.ConstraintHostIP))
@@ -69,8 +70,8 @@ func (f *portFlag) Set(text string) error {
 		}
 		long := fmt.Sprintf("published=%d,target=%d,protocol=%s", published, m.Port.Int(), m.Port.Proto())
 		if addr := net.ParseIP(m.Binding.HostIP); addr != nil && !addr.IsUnspecified() {
-			label := model.HostIPLabel(uint16(published), m.Port.Proto())
-			long, f.addrs[label] = long+",mode=host", append(f.addrs[label], addr.String())
+			key := label.HostIPKey(uint16(published), m.Port.Proto())
+			long, f.addrs[key] = long+",mode=host", append(f.addrs[key], addr.String())
 		}
 		if f.given[long] { // for another address
 			continue

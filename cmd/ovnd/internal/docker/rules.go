@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -21,8 +22,8 @@ import (
 func refuseRepeatedLabels(cmd *cobra.Command, _ []string) error {
 	flag := cmp.Or(cmd.Flags().Lookup("label"), cmd.Flags().Lookup("label-add"))
 	values := make(map[string]string)
-	for _, label := range flag.Value.(*opts.ListOpts).GetSlice() {
-		key, value, _ := strings.Cut(label, "=")
+	for _, pair := range flag.Value.(*opts.ListOpts).GetSlice() {
+		key, value, _ := strings.Cut(pair, "=")
 		if first, repeated := values[key]; repeated && first != value && strings.HasPrefix(key, "ovnd.") {
 			return fmt.Errorf("--%s %s is given twice, as %q and %q: give it once, with commas between its entries", flag.Name, key, first, value)
 		}
@@ -100,7 +101,7 @@ func printRules(to io.Writer, s *swarm.Service) error {
 	if len(policy.Enforced(s.Spec.Labels)) > 0 {
 		fmt.Fprintf(w, " All else is refused, except for %s.\n", except)
 	} else {
-		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what the rules would deny.\n", policy.LabelAudit)
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what the rules would deny.\n", label.Audit)
 	}
 	return w.Flush()
 }
@@ -112,6 +113,6 @@ func printEgress(w io.Writer, e policy.Egress) {
 	}
 	fmt.Fprintf(w, "Allowed hosts:\n %s\n", cmp.Or(strings.Join(e.Entries(), ", "), "none"))
 	if e.Audited {
-		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows the hosts that the list lacks.\n", policy.LabelAudit)
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows the hosts that the list lacks.\n", label.Audit)
 	}
 }

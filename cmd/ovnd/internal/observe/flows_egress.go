@@ -11,6 +11,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -76,7 +77,7 @@ func (s *suggestion) warnOfProxy(f *types.Flow) {
 // egressLine returns a service's label ovnd.egress, with its current entries first.
 func (s *suggestion) egressLine(service *policy.Service) string {
 	entries := slices.Concat(service.Egress.Entries(), policy.Shorten(s.hosts[service.Name]))
-	return fmt.Sprintf("%s: %q", policy.LabelEgress, strings.Join(entries, ", "))
+	return fmt.Sprintf("%s: %q", label.Egress, strings.Join(entries, ", "))
 }
 
 // printContainers writes the lists of containers as comments, so that the output stays a stack file.
@@ -89,6 +90,6 @@ func (s *suggestion) printContainers(w io.Writer) {
 		if isComposeService(name, types.FlowContainer) {
 			format = "#   %s: labels: {%s: %q}\n"
 		}
-		fmt.Fprintf(w, format, name, policy.LabelEgress, strings.Join(policy.Shorten(s.containers[name]), ","))
+		fmt.Fprintf(w, format, name, label.Egress, strings.Join(policy.Shorten(s.containers[name]), ","))
 	}
 }

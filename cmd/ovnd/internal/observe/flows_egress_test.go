@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -26,7 +27,7 @@ func TestSuggestedHosts(t *testing.T) {
 		flow("api", "old.test"), // of version 0.6
 		flow("container:other", "d.test"), audited, proxy, summed,
 	}
-	api := policy.NewService("api", map[string]string{policy.LabelEgress: "*.corp.test"})
+	api := policy.NewService("api", map[string]string{label.Egress.Key: "*.corp.test"})
 	s := newSuggestion(policy.State{Services: map[string]*policy.Service{"id": api}}, false)
 	s.addHosts(flows, types.FlowQuery{})
 	var out strings.Builder

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -182,7 +183,7 @@ func (s *suggestion) leaveOut(service, format string, args ...any) {
 
 // isOneSource reports whether a rule with this text allows no more than one client. Other nodes have written it.
 func isOneSource(text string) bool {
-	rules, err := policy.ParseRules(map[string]string{policy.LabelPrefix + "all": text})
+	rules, err := policy.ParseRules(map[string]string{label.Allow.Key + "all": text})
 	return err == nil && len(rules[0].Sources()) == 1 && !rules[0].Any && !rules[0].Outside && !strings.ContainsAny(text, "*/")
 }
 
@@ -276,7 +277,7 @@ func (s *suggestion) ruleLines(service *policy.Service) (lines []string) {
 		case ports.First != ports.Last:
 			comment = " # changing ports: compare the range with the server's settings"
 		}
-		set(policy.LabelPrefix+ports.String(), joinSources(rules[ports]), comment)
+		set(label.Allow.Key+ports.String(), joinSources(rules[ports]), comment)
 	}
 	for _, r := range current {
 		if _, replaced := labels[r.Key]; !replaced && !s.partial {
@@ -284,7 +285,7 @@ func (s *suggestion) ruleLines(service *policy.Service) (lines []string) {
 		}
 	}
 	if len(labels) == 0 {
-		set(policy.LabelPrefix+"all", "", " # no client on its networks was seen")
+		set(label.Allow.Key+"all", "", " # no client on its networks was seen")
 	}
 	if _, err := policy.ParseRules(labels); err != nil {
 		s.warn("service %s: %v", service.Name, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -28,7 +29,7 @@ func addRules(g *ui.Graph, services []swarm.Service) {
 		if s := byName[p.Name]; s != nil && p.Kind == types.FlowService {
 			p.Stack, p.Rules = s.Spec.Labels[policy.LabelStack], ruleTexts(s.Spec.Labels)
 			if e := policy.EgressOf(s.Spec.Labels); e.Limited {
-				p.Egress = policy.LabelEgress + "=" + strings.Join(e.Entries(), ", ")
+				p.Egress = label.Egress.Key + "=" + strings.Join(e.Entries(), ", ")
 			}
 		}
 	}

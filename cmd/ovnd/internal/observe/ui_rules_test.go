@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -46,7 +47,7 @@ func TestDeniedHostNamesListAndCommand(t *testing.T) {
 	var g ui.Graph
 	flows := []ui.Flow{denied("a.test", "", 0), denied("a.test", "tcp", 22), denied("b'.test", "", 0)}
 	g.Parties, g.Edges = edgesOf(flows, func(*types.Flow) string { return ui.SealingOutside })
-	addRules(&g, []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "api", Labels: map[string]string{policy.LabelEgress: "a.test"}}}}})
+	addRules(&g, []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "api", Labels: map[string]string{label.Egress.Key: "a.test"}}}}})
 	if got := g.Parties[2]; got.Egress != "ovnd.egress=a.test" {
 		t.Errorf("the service: %+v", got)
 	}

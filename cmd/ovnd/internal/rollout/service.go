@@ -9,7 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // continueAdvice is for a service whose tasks end with 0 during an update.
@@ -132,7 +132,7 @@ func (j judge) usualWait(worst slotState) time.Duration {
 		config := j.updateConfig()
 		return 2*config.Delay + cmp.Or(config.Monitor, DefaultMonitor)
 	case slotBlocked:
-		return model.MaxDrainDelay + *cmp.Or(j.spec.container().StopGracePeriod, new(defaultStopGrace))
+		return label.MaxDrainDelay + *cmp.Or(j.spec.container().StopGracePeriod, new(defaultStopGrace))
 	case slotQueued:
 		return patience
 	default:

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -264,7 +265,7 @@ func TestFailingServers(t *testing.T) {
 		{name: "no node while another starts", peers: Peers{AreStarting: true}, steps: stays("unplaced", Troubled, long, Troubled, "")},
 		{name: "no node for the retry", steps: stays("failed unplaced", Troubled, long, Failed, "no suitable node")},
 		{name: "no address", steps: stays("new", Starting, 2*long, Failed, "no progress")},
-		{name: "after a drain delay", steps: stays("draining", Starting, model.MaxDrainDelay, Starting, model.SuccessorWaits)},
+		{name: "after a drain delay", steps: stays("draining", Starting, label.MaxDrainDelay, Starting, model.SuccessorWaits)},
 		{name: "after a slow stop", steps: stays("old-stopping unplaced", Starting, time.Minute, Starting, "")},
 		{name: "held back for ever", steps: stays("old-stopping unplaced", Starting, hour, Failed, "no progress")},
 		{name: "lost with its node", spec: with(once), steps: stays("lost-stopping", Troubled, long, Failed, "node n0 is down")},

@@ -12,13 +12,14 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
 func protocolOf(p types.ServicePortConfig) string { return cmp.Or(strings.ToLower(p.Protocol), "tcp") }
 
-// addPorts publishes a service's ports. One with an address is in host mode, with [model.LabelHostIP].
+// addPorts publishes a service's ports. One with an address is in host mode, with [label.HostIP].
 func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) error {
 	if s.NetworkMode == network.NetworkNone && len(s.Ports) > 0 {
 		c.ignore(s.Name, "ports", "the service has network_mode: none")
@@ -41,10 +42,10 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 		if c.isCompose && spec.EndpointSpec.Mode == swarm.ResolutionModeDNSRR {
 			port.PublishMode = swarm.PortConfigPublishModeHost // the ingress needs a VIP
 		}
-		if label := model.HostIPLabel(uint16(first), protocolOf(p)); isBound {
+		if key := label.HostIPKey(uint16(first), protocolOf(p)); isBound {
 			port.PublishMode = swarm.PortConfigPublishModeHost
-			if !slices.Contains(addrs[label], addr.String()) {
-				addrs[label] = append(addrs[label], addr.String())
+			if !slices.Contains(addrs[key], addr.String()) {
+				addrs[key] = append(addrs[key], addr.String())
 			}
 		}
 		for number := first; number <= last; number++ {
@@ -76,8 +77,8 @@ func (c *converter) hostBinding(s *types.ServiceConfig) netip.Addr {
 func (c *converter) bindPorts(spec *swarm.ServiceSpec, name string, addrs map[string][]string) {
 	c.warn("service %s: a port with an address opens only on the node that runs the task, so each node can run only one task of the service", name)
 	task := &spec.TaskTemplate
-	for label, list := range addrs {
-		task.ContainerSpec.Labels[label] = strings.Join(list, ",")
+	for key, list := range addrs {
+		task.ContainerSpec.Labels[key] = strings.Join(list, ",")
 	}
 	task.Placement.Constraints = append(task.Placement.Constraints, model.ConstraintHostIP)
 }

@@ -6,7 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/label"
 )
 
 // flattenRules rewrites the rules in a mapping that are written in YAML's own forms. The library accepts only texts
@@ -14,14 +14,14 @@ import (
 //
 //	ovnd.allow: {80: [api, web]}  becomes  ovnd.allow.80: "api, web"
 func flattenRules(m mapping) error {
-	group := strings.TrimSuffix(policy.LabelPrefix, ".")
+	group := strings.TrimSuffix(label.Allow.Key, ".")
 	if rules, ok := m[group].(mapping); ok {
 		delete(m, group)
 		for _, port := range sortedKeys(rules) {
-			if _, exists := m[policy.LabelPrefix+port]; exists {
-				return fmt.Errorf("label %s appears twice: remove one", policy.LabelPrefix+port)
+			if _, exists := m[label.Allow.Key+port]; exists {
+				return fmt.Errorf("label %s appears twice: remove one", label.Allow.Key+port)
 			}
-			m[policy.LabelPrefix+port] = rules[port]
+			m[label.Allow.Key+port] = rules[port]
 		}
 	}
 	for key, value := range m {
@@ -34,7 +34,7 @@ func flattenRules(m mapping) error {
 
 // isList reports whether a label's value is a list: of a rule's sources, or of allowed hosts.
 func isList(key string) bool {
-	return strings.HasPrefix(key, policy.LabelPrefix) || key == policy.LabelEgress
+	return strings.HasPrefix(key, label.Allow.Key) || key == label.Egress.Key
 }
 
 // checkRepeatedRules refuses a rule that a list of labels has twice. The library would keep only the last.

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 )
@@ -26,9 +27,9 @@ func (r *testRun) limitServices() error {
 		if !egress.Enforced() || policy.EgressOf(spec.Labels).Limited {
 			continue
 		}
-		spec.Labels[policy.LabelEgress] = egress.Hosts
+		spec.Labels[label.Egress.Key] = egress.Hosts
 		if policy.EgressOf(spec.Labels).Audited {
-			return fmt.Errorf("--egress cannot be enforced for service %s, whose label %s turns it off: remove that label, or give the service its own label %s", spec.Name, policy.LabelAudit, policy.LabelEgress)
+			return fmt.Errorf("--egress cannot be enforced for service %s, whose label %s turns it off: remove that label, or give the service its own label %s", spec.Name, label.Audit, label.Egress)
 		}
 	}
 	return nil
@@ -86,7 +87,7 @@ func (r *testRun) printDenied(ctx context.Context) {
 
 // listOf returns the words for a client in the flow log, and for the place of its list of allowed hosts.
 func (r *testRun) listOf(name string) (client, list string) {
-	const label = "its label " + policy.LabelEgress
+	own := "its label " + label.Egress.Key
 	option := r.flags.egress.Value()
 	i := slices.IndexFunc(r.stack.Services, func(s stackfile.Service) bool { return s.Spec.Name == name })
 	switch {
@@ -95,7 +96,7 @@ func (r *testRun) listOf(name string) (client, list string) {
 	case i >= 0:
 		return "service " + name, label
 	case option.Enforced():
-		return name, "--egress, or to " + label + " if it has one"
+		return name, "--egress, or to " + own + " if it has one"
 	}
 	return name, label
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
+	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -29,8 +30,6 @@ const (
 	// testMonitor is how long a task without a health check has to run before it is ready. A program that fails at
 	// once has ended by then.
 	testMonitor = 150 * time.Millisecond
-	// volumesLabel says whether a service's tasks stay with their volumes.
-	volumesLabel = "ovnd.volumes"
 )
 
 // readFiles reads the Compose files, before anything is started.
@@ -94,8 +93,8 @@ func keepVolumesTogether(s *stackfile.Stack) {
 	}
 	for _, specs := range users {
 		for _, spec := range specs {
-			if spec.TaskTemplate.ContainerSpec.Labels[volumesLabel] == "" {
-				spec.Labels[volumesLabel] = cmp.Or(spec.Labels[volumesLabel], "pin")
+			if spec.TaskTemplate.ContainerSpec.Labels[label.Volumes.Key] == "" {
+				spec.Labels[label.Volumes.Key] = cmp.Or(spec.Labels[label.Volumes.Key], label.VolumesPin)
 			}
 			placement := spec.TaskTemplate.Placement
 			if len(specs) > 1 && len(placement.Constraints) == 0 && spec.Mode.Global == nil {

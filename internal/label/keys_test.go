@@ -1,4 +1,4 @@
-package model
+package label
 
 import (
 	"strings"
@@ -7,7 +7,7 @@ import (
 
 func TestLabelsWithoutEffect(t *testing.T) {
 	for _, c := range []struct {
-		place     LabelPlace
+		place     Place
 		key, want string
 	}{
 		{OnService, "ovnd.allow.53/udp", ""},
@@ -41,7 +41,7 @@ func TestLabelsWithoutEffect(t *testing.T) {
 		{OnService, "ovnd.firewall", "ovnd knows ovnd.allow.PORT, "},
 		{OnService, "ovnd.allowed-hosts", "ovnd.allow."},
 		{OnService, "ovnd.drain", "nearest name is ovnd.drain-delay,"},
-		{OnService, LabelDeployed, ""},
+		{OnService, Deployed, ""},
 		{OnService, "ovnd.host-ip.80", "--container-label"},
 		{OnTask, "ovnd.vip", "deploy.labels"},
 		{OnContainer, "ovnd.audit", ""},
@@ -54,10 +54,10 @@ func TestLabelsWithoutEffect(t *testing.T) {
 		{OnNetwork, "ovnd.allow.80", "set it on a service"},
 	} {
 		labels, got := map[string]string{c.key: "x"}, ""
-		if err := CheckLabels(c.place, labels, nil); err != nil {
+		if err := CheckKeys(c.place, labels, nil); err != nil {
 			got = err.Error()
 		}
-		if err := CheckLabels(c.place, labels, labels); err != nil {
+		if err := CheckKeys(c.place, labels, labels); err != nil {
 			t.Errorf("%s is excused: %v", c.key, err)
 		}
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
