@@ -11,8 +11,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
+	"github.com/ovnd/ovnd/netstack/gvisorhooks/stacklog"
 	"github.com/ovnd/ovnd/netstack/stacklink"
-	"github.com/ovnd/ovnd/netstack/stacklink/stacklog"
 )
 
 const nic = stacklink.NIC

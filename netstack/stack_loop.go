@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks/inline"
 	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
@@ -46,7 +47,7 @@ type eventLoop struct {
 	stack    *stack.Stack
 	out      *sendQueue
 	udp      *stacklink.UDP
-	listener *inlineListener
+	listener *inline.Listener
 	waits    timeWaits
 	sockets  *poller
 	handOver chan struct{} // passes a claim to the loop's goroutine
@@ -110,7 +111,7 @@ func startLoop(mtu int, send func(frames [][]byte), poll pollFunc, flows func(st
 		l.sockets.close()
 		return nil, err
 	}
-	if l.listener, err = newInlineListener(l.stack, stacklink.FirstReceiveBuffer); err != nil {
+	if l.listener, err = inline.NewListener(l.stack, stacklink.FirstReceiveBuffer); err != nil {
 		l.stack.Destroy()
 		l.sockets.close()
 		return nil, err
@@ -290,7 +291,7 @@ func (l *eventLoop) process(f loopFrame) {
 		deliver()
 		return
 	}
-	processInline(f.conn.endpoint, deliver)
+	inline.Process(f.conn.endpoint, deliver)
 }
 
 // takeJobs records that the frames in spare are processed, and returns the waiting jobs.

@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks/inline"
 	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
@@ -47,7 +48,7 @@ func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 	}
 	ep, ok := w.stack.FindTransportEndpoint(stacklink.ProtocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
 	if ok && ep.EndpointState() == tcp.StateTimeWait {
-		endTimeWait(ep)
+		inline.EndTimeWait(ep)
 	}
 }
 

@@ -41,7 +41,7 @@ import (
 	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/internal/sandbox/cgroup"
 	"github.com/ovnd/ovnd/internal/tcp/handover"
-	"github.com/ovnd/ovnd/netstack/stacklink/stacklog"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks/stacklog"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/containers"
 	"github.com/ovnd/ovnd/node/internal/images"

@@ -4,9 +4,6 @@ package main
 
 import (
 	"encoding/json"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,27 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
-
-// The linker checks only that the function exists, not its type.
-func TestDockerCommandsAreWhereTheyWere(t *testing.T) {
-	dir := gocmd.SourceDir(t, "github.com/docker/cli/internal/commands")
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, "commands.go"), nil, 0)
-	if err != nil {
-		t.Fatalf("docker/cli has moved internal/commands, which docker_unsafe.go links to: %v", err)
-	}
-	const want = "func() []func(command.Cli) *cobra.Command"
-	for _, decl := range file.Decls {
-		if f, ok := decl.(*ast.FuncDecl); ok && f.Name.Name == "Commands" {
-			if got := typeString(f.Type); got != want {
-				t.Errorf("docker/cli has changed what docker_unsafe.go links to: it is %s, was %s", got, want)
-			}
-			return
-		}
-	}
-	t.Error("docker/cli has no function internal/commands.Commands any more, which docker_unsafe.go links to")
-}
 
 func TestDockerCommandsThatAreThere(t *testing.T) {
 	root := newRootCommand(&cli.CLI{})
@@ -52,36 +29,6 @@ func TestDockerCommandsThatAreThere(t *testing.T) {
 		}
 		diff(t, group, strings.Join(got, " "), want)
 	}
-}
-
-func typeString(f *ast.FuncType) string {
-	text := "func("
-	for _, p := range f.Params.List {
-		text += exprString(p.Type)
-	}
-	text += ")"
-	if f.Results != nil {
-		for _, r := range f.Results.List {
-			text += " " + exprString(r.Type)
-		}
-	}
-	return text
-}
-
-func exprString(e ast.Expr) string {
-	switch e := e.(type) {
-	case *ast.ArrayType:
-		return "[]" + exprString(e.Elt)
-	case *ast.FuncType:
-		return typeString(e)
-	case *ast.StarExpr:
-		return "*" + exprString(e.X)
-	case *ast.SelectorExpr:
-		return exprString(e.X) + "." + e.Sel.Name
-	case *ast.Ident:
-		return e.Name
-	}
-	return "?"
 }
 
 func TestNoCommandNamesDocker(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/unexported"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 // The sizes in bytes of a [Budgeted] endpoint's buffers. Half of a receive buffer is its window. They stay below
@@ -221,10 +221,6 @@ func (q *sendQueue) Limit(size int, _ bool) {
 	q.allowed.Store(int64(size))
 }
 
-// gVisor has no options for the unacknowledged bytes, and for the memory of segments that have arrived out of order.
-// Programs that import ovnet choose its version, so these fields of a [tcp.Endpoint] may be missing.
-const sendBufferUsed, outOfOrderUsed = "sndQueueInfo.TCPSndBufState.SndBufUsed", "rcv.TCPReceiverState.PendingBufUsed"
-
 // Queued implements [budget.Queue].
 func (q *sendQueue) Queued() int {
 	ep := q.ep.(*tcp.Endpoint)
@@ -244,10 +240,10 @@ func (q *sendQueue) Queued() int {
 // state returns the state of gVisor's sender, and the bytes in its buffer. ok is false before the handshake has ended, and if these
 // fields are missing. The caller holds the endpoint's lock.
 func (q *sendQueue) state() (snd *tcp.TCPSenderState, buffered int, ok bool) {
-	if ep := q.ep.(*tcp.Endpoint); q.snd == nil && unexported.Locate(&q.buffered, ep, sendBufferUsed) == nil {
-		q.snd = senderStateOf(ep)
+	if ep := q.ep.(*tcp.Endpoint); q.snd == nil {
+		q.snd, q.buffered = gvisorhooks.Sender(ep), gvisorhooks.SendBufferUsed(ep)
 	}
-	if q.snd == nil {
+	if q.snd == nil || q.buffered == nil {
 		return nil, 0, false
 	}
 	return q.snd, *q.buffered, true
@@ -273,9 +269,7 @@ func (q *receiveQueue) shrink(size int64) {
 	if ep, ok := q.ep.(*tcp.Endpoint); ok {
 		ep.LockUser()
 		defer ep.UnlockUser()
-		var used int
-		_ = unexported.Read(&used, ep, outOfOrderUsed)
-		size = max(size, int64(used)/3*4) // gVisor lets such segments fill three quarters
+		size = max(size, int64(gvisorhooks.OutOfOrderUsed(ep))/3*4) // gVisor lets such segments fill three quarters
 	}
 	options := q.ep.SocketOptions()
 	options.SetReceiveBufferSize(min(size, options.GetReceiveBufferSize()), false)

@@ -16,14 +16,8 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/unexported"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
-
-func TestGVisorCountsItsSendBuffer(t *testing.T) {
-	if err := unexported.Read(new(int), new(tcp.Endpoint), sendBufferUsed); err != nil {
-		t.Errorf("the budget takes all send buffers for full: %v", err)
-	}
-}
 
 func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
 	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
@@ -41,8 +35,7 @@ func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
 	eventually.Within(testTimeout).True(t, "segments wait behind the lost one", func() bool {
 		ep.LockUser()
 		defer ep.UnlockUser()
-		var used int
-		return unexported.Read(&used, ep, outOfOrderUsed) == nil && used > limit
+		return gvisorhooks.OutOfOrderUsed(ep) > limit
 	})
 	Budgeted(b.link, ep, new(waiter.Queue)).(*budgeted).receive.Limit(limit, false)
 	a.drop.Store(nil)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/unexported"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 // missingSACK returns the SACK blocks that gVisor has left out of a pure ACK, or nil. It runs with the endpoint's lock held.
@@ -25,9 +25,11 @@ func (l *Link) missingSACK(p *stack.PacketBuffer) []header.SACKBlock {
 	if ep == nil {
 		return nil
 	}
-	var sack *tcp.SACKInfo
-	if state := ep.EndpointState(); state != tcp.StateFinWait1 && state != tcp.StateFinWait2 || !ep.SACKPermitted ||
-		unexported.Locate(&sack, ep, "sack") != nil {
+	if state := ep.EndpointState(); state != tcp.StateFinWait1 && state != tcp.StateFinWait2 || !ep.SACKPermitted {
+		return nil
+	}
+	sack := gvisorhooks.SACK(ep)
+	if sack == nil {
 		return nil
 	}
 	return sack.Blocks[:sack.NumBlocks]

@@ -9,8 +9,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/unexported"
 	"github.com/ovnd/ovnd/netstack/congestion"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 // This file has how a sender steers gVisor: by its endpoint's settings, and by changes to the peer's ACKs.
@@ -46,13 +46,10 @@ func (t tuning) apply(ep *tcp.Endpoint) {
 
 // restartSlowStart undoes what gVisor's retransmission timer has done to its window. It takes the
 // endpoint's lock.
-//
-// The window is in an unexported field. The socket option that resets it does nothing once the peer has
-// closed its half.
 func restartSlowStart(ep *tcp.Endpoint) {
 	ep.LockUser()
 	defer ep.UnlockUser()
-	if snd := senderStateOf(ep); snd != nil {
+	if snd := gvisorhooks.Sender(ep); snd != nil {
 		resetWindow(snd)
 	}
 }
@@ -60,16 +57,6 @@ func restartSlowStart(ep *tcp.Endpoint) {
 func resetWindow(snd *tcp.TCPSenderState) {
 	snd.SndCwnd = max(snd.SndCwnd, tcp.InitialCwnd)
 	snd.Ssthresh = tcp.InitialSsthresh
-}
-
-// senderStateOf returns the state of gVisor's sender, which needs the endpoint's lock. It is nil before the handshake, and
-// if this version of gVisor lacks the field: programs that import ovnet choose that version.
-func senderStateOf(ep *tcp.Endpoint) *tcp.TCPSenderState {
-	var snd *struct{ tcp.TCPSenderState }
-	if unexported.Read(&snd, ep, "snd") != nil || snd == nil {
-		return nil
-	}
-	return &snd.TCPSenderState
 }
 
 // isWindowProbe reports whether a segment of the stack probes a zero window: it has one byte, and lacks

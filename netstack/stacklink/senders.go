@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 const (
@@ -105,7 +106,7 @@ func (t *senders) adopt(c connection, segment encap.TCP) *sender {
 	if ep == nil || !ep.SACKPermitted || !ep.SendTSOk {
 		return nil
 	}
-	snd := senderStateOf(ep)
+	snd := gvisorhooks.Sender(ep)
 	if snd == nil || snd.FastRecovery.Active || uint32(snd.SndNxt) != segment.Seq() { // a retransmission
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 // StatusOf returns the status of a [Budgeted] endpoint. It takes the endpoint's lock.
@@ -61,7 +62,7 @@ func (e *budgeted) firstUnacked() (first seqnum.Value, ok bool) {
 	ep := Unwrap(e)
 	ep.LockUser()
 	defer ep.UnlockUser()
-	if snd := senderStateOf(ep); snd != nil {
+	if snd, _, ok := e.send.state(); ok {
 		return snd.SndUna - seqnum.Value(e.send.direct.Load()), true
 	}
 	return 0, false
@@ -71,7 +72,7 @@ func (e *budgeted) firstUnacked() (first seqnum.Value, ok bool) {
 func hasDataInFlight(ep *tcp.Endpoint) bool {
 	ep.LockUser()
 	defer ep.UnlockUser()
-	snd := senderStateOf(ep)
+	snd := gvisorhooks.Sender(ep)
 	return snd != nil && snd.SndUna != snd.SndNxt && snd.SndWnd > 0
 }
 

@@ -13,8 +13,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/unexported"
 	"github.com/ovnd/ovnd/netstack/congestion"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks"
 )
 
 // maxUrgentBytes limits the unread urgent bytes of a connection. A further one resets it.
@@ -88,7 +88,7 @@ func (u *urgentBytes) offsets(ep *tcp.Endpoint) ([]int, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
-	next, err := nextUnread(ep)
+	next, err := gvisorhooks.NextUnread(ep)
 	if err != nil {
 		return nil, err
 	}
@@ -99,21 +99,6 @@ func (u *urgentBytes) offsets(ep *tcp.Endpoint) ([]int, error) {
 		offsets[i] = int(seq - next)
 	}
 	return offsets, nil
-}
-
-// nextUnread returns the sequence number of the first byte in the receive queue of ep. The caller holds the endpoint's lock.
-func nextUnread(ep *tcp.Endpoint) (uint32, error) {
-	var receiver tcp.TCPReceiverState
-	var hasFIN bool
-	if err := unexported.Read(&receiver, ep, "rcv.TCPReceiverState"); err != nil {
-		return 0, err
-	}
-	err := unexported.Read(&hasFIN, ep, "rcv.closed")
-	next := uint32(receiver.RcvNxt) - uint32(ep.RcvBufUsed)
-	if hasFIN {
-		next--
-	}
-	return next, err
 }
 
 // An urgentFilter is the writer of one read from an endpoint. It passes all bytes but the urgent ones on.

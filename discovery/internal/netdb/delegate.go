@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/wakeup"
@@ -75,6 +76,24 @@ func encodeMessage(kind networkdb.MessageType, body interface{ Marshal() ([]byte
 	data, _ := body.Marshal()
 	b, _ := (&networkdb.GossipMessage{Type: kind, Data: data}).Marshal()
 	return b
+}
+
+// encodeNetworkEvent returns the message that a node has joined or is leaving a network.
+func encodeNetworkEvent(node, id string, n network) []byte {
+	event := &networkdb.NetworkEvent{Type: networkdb.NetworkEventTypeJoin, LTime: serf.LamportTime(n.ltime), NodeName: node, NetworkID: id}
+	if n.leaving {
+		event.Type = networkdb.NetworkEventTypeLeave
+	}
+	return encodeMessage(networkdb.MessageTypeNetworkEvent, event)
+}
+
+// encodeCompound returns one message that holds others.
+func encodeCompound(msgs [][]byte) []byte {
+	compound := &networkdb.CompoundMessage{Messages: make([]*networkdb.CompoundMessage_SimpleMessage, len(msgs))}
+	for i, m := range msgs {
+		compound.Messages[i] = &networkdb.CompoundMessage_SimpleMessage{Payload: m}
+	}
+	return encodeMessage(networkdb.MessageTypeCompound, compound)
 }
 
 // isBulkSync reports whether a message of NetworkDB begins as a bulk sync does.

@@ -35,7 +35,7 @@ func (db *DB) introductionPackets(node string, due []ownMessage) (packets [][]by
 	for len(due) > 0 {
 		m, next := due[0], parts
 		if !slices.Contains(joined, m.network) && db.lib.networks[m.network] != nil {
-			next = appendNetworkEventMsg(next, db.self, m.network, db.lib.networks[m.network].network)
+			next = append(next, encodeNetworkEvent(db.self, m.network, db.lib.networks[m.network].network))
 		}
 		if m.entry != nil && slices.Contains(db.lib.networkNodes[m.network], node) {
 			next = append(next, m.entry)
@@ -53,7 +53,7 @@ func (db *DB) introductionPackets(node string, due []ownMessage) (packets [][]by
 }
 
 func markedCompound(parts [][]byte) []byte {
-	return append([]byte(introductionMark), makeCompoundMessage(parts)...)
+	return append([]byte(introductionMark), encodeCompound(parts)...)
 }
 
 // An aliveMessage is memberlist's message that this node is alive, to be queued again.

@@ -19,8 +19,10 @@ import (
 /* Unexported names of memberlist and NetworkDB
 
 If a library removes a function, the linker fails. If it changes a field, Open does. If it
-changes a signature or adds a timer, TestSameAsLibraries does. Then follow the change, or keep
-the previous version. */
+changes a signature, adds a timer or exports one of these functions, TestSameAsLibraries does.
+Then follow the change, or keep the previous version.
+
+The package comment gives the reason: the libraries have no option for their timers. */
 
 // nodeState is memberlist's view of a node.
 type nodeState struct {
@@ -78,8 +80,8 @@ type internals struct {
 	networkNodes map[string][]string
 }
 
-// internalsOf reads the fields. Values of network and nodeState are copied for the libraries, so these
-// types must be whole.
+// internalsOf reads the fields. The type nodeState must be whole, because its values are copied for
+// memberlist. The type network must be whole, because fields follow it in thisNodeNetwork.
 func internalsOf(db *networkdb.NetworkDB) (*internals, error) {
 	lib := new(internals)
 	err := errors.Join(
@@ -146,9 +148,3 @@ func reapState(*networkdb.NetworkDB)
 
 //go:linkname reapDeadNode github.com/moby/moby/v2/daemon/libnetwork/networkdb.(*NetworkDB).reapDeadNode
 func reapDeadNode(*networkdb.NetworkDB)
-
-//go:linkname appendNetworkEventMsg github.com/moby/moby/v2/daemon/libnetwork/networkdb.appendNetworkEventMsg
-func appendNetworkEventMsg(msgs [][]byte, node, id string, n network) [][]byte
-
-//go:linkname makeCompoundMessage github.com/moby/moby/v2/daemon/libnetwork/networkdb.makeCompoundMessage
-func makeCompoundMessage(msgs [][]byte) []byte

@@ -151,7 +151,7 @@ func (db *DB) sendBulkSync(node string, bulk *networkdb.BulkSyncMessage, kind ne
 			Type: kind, NodeName: owner, NetworkID: e.Network, TableName: e.Table, Key: e.Key, Value: e.Value, ResidualReapTime: 1,
 		}))
 	}
-	bulk.NodeName, bulk.Payload = db.self, makeCompoundMessage(events)
+	bulk.NodeName, bulk.Payload = db.self, encodeCompound(events)
 	goLimited(db.syncSlots, func() {
 		_ = db.lib.members.SendReliable(&to[0].Node, encodeMessage(networkdb.MessageTypeBulkSync, bulk)) // the asker repeats its question
 	})

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/limits"
-	"github.com/ovnd/ovnd/netstack/stacklink/stacklog"
+	"github.com/ovnd/ovnd/netstack/gvisorhooks/stacklog"
 )
 
 // Config configures [Run].

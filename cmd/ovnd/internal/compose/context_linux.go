@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/docker/cli/cli/command"
-	_ "github.com/docker/cli/cli/command/context" // registers context
 	"github.com/docker/cli/cli/context/docker"
 	"github.com/docker/cli/cli/context/store"
 	"github.com/spf13/cobra"

@@ -44,7 +44,7 @@ func (d *dockerCLI) extendPorts(cmd *cobra.Command, suffix string) {
 		}
 		d.c.Warn([]string{"a port with an address opens only on the node that runs the task, so each node can run only one task of the service"})
 		for key, addrs := range ports.addrs {
-			err = errors.Join(err, cmd.Flags().Set("container-label"+suffix, label+"="+strings.Join(addrs, ",")))
+			err = errors.Join(err, cmd.Flags().Set("container-label"+suffix, key+"="+strings.Join(addrs, ",")))
 		}
 		return errors.Join(err, cmd.Flags().Set("constraint"+suffix, model.ConstraintHostIP))
 	})

@@ -94,9 +94,9 @@ func (r *testRun) listOf(name string) (client, list string) {
 	case i >= 0 && option.Enforced() && option == policy.EgressOf(r.stack.Services[i].Spec.Labels):
 		return "service " + name, "--egress"
 	case i >= 0:
-		return "service " + name, label
+		return "service " + name, own
 	case option.Enforced():
 		return name, "--egress, or to " + own + " if it has one"
 	}
-	return name, label
+	return name, own
 }

@@ -1,4 +1,9 @@
-package netstack
+// Package inline runs gVisor's TCP on the caller's goroutine.
+//
+// gVisor passes each segment to one of its own goroutines, and starts another for each handshake. Go wakes threads for
+// them, and a connection's memory moves between cores. That is a large part of a short connection's cost. gVisor has no
+// option to avoid it, so this package calls the functions that those goroutines call: see links_unsafe.go.
+package inline
 
 import (
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -9,23 +14,16 @@ import (
 	"github.com/ovnd/ovnd/internal/unexported"
 )
 
-// This file runs gVisor's TCP on the caller's goroutine.
-//
-// gVisor passes each segment to one of its own goroutines, and starts another for each
-// handshake. Go wakes threads for them, and a connection's memory moves between cores. That is
-// a large part of a short connection's cost. gVisor has no option to avoid it, so this
-// file calls the functions that those goroutines call: see inline_unsafe.go.
-
-// A inlineListener answers SYNs to any address and port, like a [tcp.Forwarder].
-type inlineListener struct {
+// A Listener answers SYNs to any address and port, like a [tcp.Forwarder].
+type Listener struct {
 	stack   *stack.Stack
 	context *listenContext
 }
 
-// newInlineListener returns a listener whose connections have a receive buffer of window bytes.
+// NewListener returns a listener whose connections have a receive buffer of window bytes.
 // The error names a field that this version of gVisor lacks.
-func newInlineListener(s *stack.Stack, window int) (*inlineListener, error) {
-	l := &inlineListener{stack: s}
+func NewListener(s *stack.Stack, window int) (*Listener, error) {
+	l := &Listener{stack: s}
 	if err := unexported.Read(&l.context, tcp.NewForwarder(s, window, 0, nil), "listen"); err != nil {
 		return nil, err
 	}
@@ -34,7 +32,7 @@ func newInlineListener(s *stack.Stack, window int) (*inlineListener, error) {
 
 // Accept answers a SYN and returns the new endpoint, in SYN-RECEIVED. queue gets an event when
 // the handshake succeeds or fails. The caller closes the endpoint in both cases.
-func (l *inlineListener) Accept(id stack.TransportEndpointID, syn *stack.PacketBuffer, queue *waiter.Queue) (*tcp.Endpoint, tcpip.Error) {
+func (l *Listener) Accept(id stack.TransportEndpointID, syn *stack.PacketBuffer, queue *waiter.Queue) (*tcp.Endpoint, tcpip.Error) {
 	s, err := newIncomingSegment(id, l.stack.Clock(), syn)
 	if err != nil {
 		return nil, &tcpip.ErrMalformedHeader{}
@@ -48,13 +46,13 @@ func (l *inlineListener) Accept(id stack.TransportEndpointID, syn *stack.PacketB
 }
 
 // Refuse answers a SYN with a reset.
-func (l *inlineListener) Refuse(id stack.TransportEndpointID, syn *stack.PacketBuffer) {
+func (l *Listener) Refuse(id stack.TransportEndpointID, syn *stack.PacketBuffer) {
 	l.stack.TransportProtocolInstance(tcp.ProtocolNumber).HandleUnknownDestinationPacket(id, syn)
 }
 
-// processInline calls deliver, which passes segments for ep to the stack, and processes them. It
+// Process calls deliver, which passes segments for ep to the stack, and processes them. It
 // leaves them to gVisor's goroutines if another goroutine has locked ep, or in TIME-WAIT.
-func processInline(ep *tcp.Endpoint, deliver func()) {
+func Process(ep *tcp.Endpoint, deliver func()) {
 	// gVisor only queues segments between LockUser and UnlockUser. ResumeWork releases the
 	// mutex for the handlers, and leaves that mark.
 	ep.LockUser()
@@ -71,6 +69,6 @@ func processInline(ep *tcp.Endpoint, deliver func()) {
 	ep.UnlockUser()
 }
 
-// endTimeWait ends the TIME-WAIT of ep as its timer does, and does nothing in other states.
+// EndTimeWait ends the TIME-WAIT of ep as its timer does, and does nothing in other states.
 // Unlike with Abort, the data that ep has acknowledged can still be read.
-func endTimeWait(ep *tcp.Endpoint) { timeWaitTimerExpired(ep) }
+func EndTimeWait(ep *tcp.Endpoint) { timeWaitTimerExpired(ep) }

@@ -1,4 +1,4 @@
-package netstack
+package inline
 
 import (
 	_ "unsafe" // for go:linkname

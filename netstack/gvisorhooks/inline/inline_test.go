@@ -1,4 +1,4 @@
-package netstack
+package inline
 
 import (
 	"bytes"
@@ -35,7 +35,7 @@ func newPeer(t *testing.T) *peer {
 		NetworkProtocols: []stack.NetworkProtocolFactory{ipv4.NewProtocol}, TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol},
 	})
 	t.Cleanup(s.Destroy)
-	l, err := newInlineListener(s, 1<<16)
+	l, err := NewListener(s, 1<<16)
 	if err := errors.Join(err, stacklink.Configure(s, p.link), stacklink.AddAddr(s, serverAddr, true)); err != nil {
 		t.Fatal(err)
 	}
@@ -78,13 +78,13 @@ func TestSegmentsTakeEffectAtOnce(t *testing.T) {
 	p.wantState(tcp.StateSynRecv)
 	defer p.ep.Close()
 	first := (<-p.answers).SequenceNumber()
-	processInline(p.ep, func() { p.send(80, header.TCPFlagAck, 1, first+1) })
+	Process(p.ep, func() { p.send(80, header.TCPFlagAck, 1, first+1) })
 	p.wantState(tcp.StateEstablished)
 	p.ep.Shutdown(tcpip.ShutdownWrite)
 	for range 2 {
-		processInline(p.ep, func() { p.send(80, header.TCPFlagAck|header.TCPFlagFin, 1, first+2) })
+		Process(p.ep, func() { p.send(80, header.TCPFlagAck|header.TCPFlagFin, 1, first+2) })
 		p.wantState(tcp.StateTimeWait)
 	}
-	endTimeWait(p.ep)
+	EndTimeWait(p.ep)
 	p.wantState(tcp.StateClose)
 }
