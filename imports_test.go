@@ -108,7 +108,7 @@ func TestMapHasNoDeadEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, tables, _ := strings.Cut(string(doc), "# Layers")
-	tables, _, _ = strings.Cut(tables, "# What is in internal/")
+	tables, _, _ = strings.Cut(tables, "# What stays")
 	paths := regexp.MustCompile(`\w+(/[\w.]*\w)+`).FindAllString(tables, -1)
 	if len(paths) == 0 {
 		t.Fatal("doc.go names no paths")
@@ -155,6 +155,27 @@ func TestOutsideImports(t *testing.T) {
 					t.Errorf("%s imports %s, which only %s may", pkg, imported, allowed)
 				}
 			}
+		}
+	}
+}
+
+// TestRoot keeps the root to the design, the packages for other programs, and five more directories.
+func TestRoot(t *testing.T) {
+	const want = "api bench cmd crypto dataplane discovery encap internal netstack node ovnet docs examples packaging tools"
+	for path := range sources(t, parser.PackageClauseOnly) {
+		if dir, _, ok := strings.Cut(path, "/"); ok && !slices.Contains(strings.Fields(want), dir) {
+			t.Errorf("%s is in a new directory of the root: move it below internal/", path)
+		}
+	}
+}
+
+// TestEachTestOfNodesHasASubject keeps the files of node/e2e in the groups of its package comment.
+func TestEachTestOfNodesHasASubject(t *testing.T) {
+	files, _ := filepath.Glob("node/e2e/*_test.go") // the pattern is valid
+	doc := read(t, "node/e2e/doc.go")
+	for _, file := range files {
+		if subject, _, _ := strings.Cut(filepath.Base(file), "_"); !strings.Contains(doc, "//\t"+subject+" ") {
+			t.Errorf("%s: begin its name with a subject of node/e2e/doc.go", file)
 		}
 	}
 }

@@ -1,5 +1,3 @@
-// Package e2e runs real ovnd processes as a user without capabilities, and uses them
-// like a person: by the command line.
 package e2e
 
 import (

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The histories of TestStreams. streams_end_test.go explains the steps.
+// The histories of TestStreams. traffic_streams_end_test.go explains the steps.
 
 // A streamStep is one step of a script.
 type streamStep struct {

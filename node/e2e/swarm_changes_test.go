@@ -28,7 +28,7 @@ import (
 
 // TestOpenConnections holds TCP connections open on every way while it takes random steps. After each step a connection
 // has to go on, unless it has lost an address, an end or the node's process: then both ends have to learn that without
-// sending. New connections have to obey the table in changes_model_test.go. OVND_SEED chooses other steps.
+// sending. New connections have to obey the table in swarm_changes_model_test.go. OVND_SEED chooses other steps.
 func TestOpenConnections(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
