@@ -14,12 +14,10 @@ const (
 	maxLayerFiles = 4 << 20
 )
 
-// A budget is what a layer may still take of the disk. A small archive can unpack to any
-// size.
+// A budget is the disk space that a layer may still use. A small archive can unpack to any size.
 type budget struct{ size, files int64 }
 
-// newBudget returns the budget of a layer that is unpacked in dir: at most nine tenths of what
-// is free there.
+// newBudget returns the budget of a layer that is unpacked in dir: at most nine tenths of the free space there.
 func newBudget(dir string) (*budget, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

@@ -79,8 +79,8 @@ func (s *systemTransport) current(base *http.Transport) *http.Transport {
 	return s.transport
 }
 
-// readCertificates adds a directory's certificates to a configuration. As in Docker, *.crt are
-// those of CAs, beside the machine's, and *.cert and *.key are those of the user.
+// readCertificates adds a directory's certificates to a configuration. As in Docker, *.crt files add CAs to the machine's, and
+// *.cert and *.key files are client certificates.
 func readCertificates(config *tls.Config, dir string) (found bool, err error) {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

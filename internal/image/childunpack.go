@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/image/tarfile"
 )
 
-// An unpacked is what a child process reports about a layer.
+// An unpacked is a child process's report on a layer.
 type unpacked struct {
 	DiffID string // in hexadecimal digits
 	Size   int64  // of the tar archive, if it has a recipe or was kept
@@ -154,8 +154,8 @@ func adapt(w io.Writer, r io.Reader, kind Kind, left *budget, escape func(*tar.H
 	}
 }
 
-// adaptHeader returns false for devices, except those with which some tools mark a deleted
-// file. If containers have one user ID, it gives the file to root, and records its owner.
+// adaptHeader returns false for devices, except for the whiteout devices by which some tools mark a deleted file. If
+// containers have one user ID, it gives the file to root, and records its owner.
 func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 	if h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock {
 		if h.Devmajor != 0 || h.Devminor != 0 {

@@ -31,10 +31,9 @@ const (
 // bytes that it has read.
 var errIrregular = errors.New("the layer cannot be unpacked with a recipe")
 
-// An extractor unpacks a layer and writes its recipe. It never replaces a file nor follows a
-// symbolic link, so the recipe's names stay right and no entry leads out of the directory.
-// Builders write such layers. Others, and those with sparse files, are irregular: go-archive
-// unpacks them, or explains their error.
+// An extractor unpacks a layer and writes its recipe. It never replaces a file nor follows a symbolic link, so the recipe's
+// names stay right and no entry leads out of the directory. Builders write such layers. All other layers, and layers with
+// sparse files, are irregular: go-archive unpacks them, or explains their error.
 type extractor struct {
 	files   tarfile.Extractor
 	kind    Kind
@@ -76,8 +75,8 @@ func extract(source io.Reader, kind Kind, root string, recipe *recipeWriter) (er
 	return e.lost
 }
 
-// Read reads from the source, and adds what is not in a file to the recipe. A tar.Reader
-// reads no more than it needs.
+// Read reads from the source, and adds all bytes but the files' contents to the recipe. A tar.Reader reads no more than it
+// needs.
 func (e *extractor) Read(b []byte) (int, error) {
 	n, err := e.source.Read(b)
 	if !e.inFile && e.lost == nil {
@@ -166,8 +165,8 @@ func (e *extractor) whiteout(dir int, base string, h *tar.Header) error {
 	return e.files.SetOwner(dir, base, h)
 }
 
-// whiteoutEscaper returns a function that renames whiteouts if the empty directory root refuses their names.
-// fuse-overlayfs keeps those for its own. Elsewhere the names stay, because stored layers have them.
+// whiteoutEscaper returns a function that renames whiteouts if the empty directory root refuses their names. fuse-overlayfs
+// reserves these names. On other file systems the names stay, because stored layers have them.
 func whiteoutEscaper(kind Kind, root string) func(*tar.Header) {
 	probe := path.Join(root, archive.WhiteoutPrefix+"probe")
 	if kind != Copied || os.Mkdir(probe, 0o700) == nil && os.Remove(probe) == nil {

@@ -26,7 +26,7 @@ func moveTree(from, to string) error {
 	return os.NewSyscallError("rename", unix.Rename(from, to)) //nolint:forbidigo // MoveTree's caller syncs
 }
 
-// TreeSize returns the bytes in the files below a directory. It skips those that no user of containers can read.
+// TreeSize returns the bytes in the files below a directory. It skips files that no user of containers can read.
 func (s *Store) TreeSize(ctx context.Context, dir string) int64 {
 	size, isComplete := treeSize(dir)
 	if isComplete || s.users == nil {

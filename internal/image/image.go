@@ -33,8 +33,8 @@ type Image struct {
 // Created returns the time when the image was built, zero if it is unknown.
 func (i *Image) Created() time.Time { return i.Config.Created.Time }
 
-// Digest returns the digest by which the image is pinned. It is the one that
-// registries have for all its platforms.
+// Digest returns the digest by which the image is pinned. That is the digest of the registry's index, which covers all
+// platforms.
 func (i *Image) Digest() string {
 	if len(i.Indexes) > 0 {
 		return i.Indexes[0]

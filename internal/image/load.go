@@ -49,7 +49,7 @@ type imageArchive struct {
 	// the compressed ones.
 	plain map[v1.Hash]v1.Descriptor
 	named []*Image // the images that have got their names
-	// wanted are the platforms to load; empty: all. skipped are those of the other images.
+	// wanted has the platforms to load, or is empty for all. skipped has the platforms of the images that were left out.
 	wanted, skipped []ocispec.Platform
 	// commits wait for the disk while the next files are read.
 	commits errgroup.Group

@@ -28,9 +28,8 @@ func (o *PullOptions) platform() ocispec.Platform {
 	return platforms.Normalize(ocispec.Platform{OS: "linux", Architecture: o.Architecture, Variant: o.Variant})
 }
 
-// choose returns the image for the options' platform from an index. Like Docker it prefers
-// the one for all CPUs of the architecture. Of the others it takes only those that
-// this CPU can run.
+// choose returns the image for the options' platform from an index. Like Docker, it prefers the image that runs on all CPUs of
+// the architecture. It takes another variant only if this CPU can run it.
 func (o *PullOptions) choose(index []v1.Descriptor) (v1.Descriptor, error) {
 	want := o.platform()
 	tries := []ocispec.Platform{want}
@@ -84,8 +83,8 @@ func formatPlatforms(list []ocispec.Platform) string {
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-// processorLevel returns the newest x86-64 level whose instructions this CPU has. It
-// leaves out those that all CPUs of a level have beside the others.
+// processorLevel returns the newest x86-64 level whose instructions this CPU has. It does not check instructions that always
+// come with the checked ones.
 func processorLevel() int {
 	x := &cpu.X86
 	switch {

@@ -120,8 +120,8 @@ func (l *stagedLayer) exchangeInSteps(files, dir string) error {
 	return atomicfile.Rename(spare, dir)
 }
 
-// recoverReferences replaces a damaged file of references. The images stay without their names: containers need them,
-// and those of builds exist nowhere else.
+// recoverReferences replaces a damaged file of references. The images lose their names, but stay: containers need them, and
+// built images exist nowhere else.
 func (s *Store) recoverReferences() (map[string]target, error) {
 	unlock, err := s.shared.exclude(lockNames)
 	if err != nil {

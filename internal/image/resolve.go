@@ -39,7 +39,7 @@ const (
 // ErrUnreachable is returned if no connection to a registry could be made.
 var ErrUnreachable = errors.New("registry cannot be reached")
 
-// Resolved is what a registry says about an image.
+// Resolved is a registry's description of an image.
 type Resolved struct {
 	Digest    string             // by which the image is pinned
 	Platforms []ocispec.Platform // for which it exists; only with PullOptions.Platforms

@@ -83,7 +83,7 @@ func (l *stagedLayer) finish() error {
 	return json.Unmarshal([]byte(said), &l.unpacked)
 }
 
-// discard ends the process, and removes what commit has not taken.
+// discard ends the process, and removes the unpacked files unless commit has taken them.
 func (l *stagedLayer) discard() {
 	l.kill()
 	_ = l.input.Close() // it may be closed or nil

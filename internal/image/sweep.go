@@ -31,8 +31,8 @@ func (s *Store) beginAdding() (end func()) {
 	}
 }
 
-// Leftovers returns the size in bytes of the blobs and layers that belong to no image and no build step, counted as
-// Prune counts them. They are those of failed or running operations, and of removed images that wait for a sweep.
+// Leftovers returns the size in bytes of the blobs and layers that belong to no image and no build step, counted as Prune
+// counts them. They come from failed or running operations, and from removed images that wait for a sweep.
 func (s *Store) Leftovers() (size int64, err error) {
 	blobs, layers, err := s.reachable()
 	if err != nil {

@@ -125,8 +125,8 @@ func (t *registryTransport) hasAnswered(host string) bool {
 	return ok
 }
 
-// A redirectTransport follows the redirects of downloads. The registry library refuses those to a private address,
-// where registries in a LAN have their storage.
+// A redirectTransport follows the redirects of downloads. The registry library refuses redirects to a private address, where
+// registries in a LAN have their storage.
 type redirectTransport struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.

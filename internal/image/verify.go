@@ -209,7 +209,7 @@ func statDamage(st *unix.Stat_t, h *tar.Header) string {
 	return ""
 }
 
-// attributeDamage finds a lost capability or user attribute. [Store.restoreOwners] covers those with owners.
+// attributeDamage finds a lost capability or user attribute. [Store.restoreOwners] repairs the attributes that record owners.
 func attributeDamage(dir int, base string, h *tar.Header) string {
 	for key := range h.PAXRecords {
 		name := strings.TrimPrefix(key, xattrPrefix)

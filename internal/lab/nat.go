@@ -21,9 +21,9 @@ type NAT struct {
 	Server      netip.Addr // required with Forward
 }
 
-// NAT makes the host a router between nat.WAN and its other interfaces. It masquerades what leaves
-// through nat.WAN, drops what others begin, and forgets UDP flows after 30 s of silence. Further
-// calls replace the configuration; existing flows continue.
+// NAT makes the host a router between nat.WAN and its other interfaces. It masquerades packets that leave through nat.WAN,
+// drops flows that begin outside, and forgets UDP flows after 30 s of silence. Further calls replace the configuration;
+// existing flows continue.
 func (h *Host) NAT(nat NAT) {
 	h.tb.Helper()
 	h.Sysctl("net.ipv4.ip_forward", "1")

@@ -57,7 +57,7 @@ func (t *Traversal) wake(p *peer, d time.Duration, now time.Time) {
 	p.search.restart(now)
 }
 
-// check does what is due for a peer, and schedules its next check.
+// check does a peer's pending work, and schedules its next check.
 func (t *Traversal) check(p *peer, now time.Time) {
 	p.due = time.Time{}
 	packets, session := t.sw.Exchanged(p.vtep)

@@ -11,9 +11,9 @@ import (
 	"github.com/ovnd/ovnd/internal/nattraversal/relay"
 )
 
-// Gossip goes via the relays and is no demand for a path. But two nodes of one LAN have to go on
-// while it has no internet, and gossip gives a silent node up after a few seconds. So a node that
-// knows a direct route to a node behind NAT watches whether the relays answer.
+// Gossip goes via the relays, and does not start a search for a direct path. But two nodes of one LAN have to keep working
+// while the LAN has no internet, and gossip declares a silent node dead after a few seconds. So a node that knows a direct
+// route to a node behind NAT watches whether the relays answer.
 const (
 	// relaySilence is how long nothing may come via the relays after gossip was sent, before
 	// echo requests test them. They count as down after answerTime more.

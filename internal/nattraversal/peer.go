@@ -56,7 +56,7 @@ type peer struct {
 	metAt    time.Time // when its site last woke the path
 }
 
-// applied is what the switch was last told about a path.
+// applied is the last state of a path that was passed to the switch.
 type applied struct {
 	direct, fallback netip.AddrPort
 	mtu              int

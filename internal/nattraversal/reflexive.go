@@ -95,8 +95,8 @@ func (t *Traversal) refreshReflexive(now time.Time) {
 	}
 }
 
-// chooseAnchors selects the nodes whose paths are checked once without packets: those with hints,
-// which are the managers. A node behind NAT needs some in any case, for its reflexive address.
+// chooseAnchors selects the anchors: nodes whose paths are checked once even without traffic. They are the managers, which
+// have hints. A node behind NAT always needs anchors, to learn its reflexive address.
 func (t *Traversal) chooseAnchors(now time.Time) {
 	t.mu.Lock()
 	hints := t.hints
@@ -130,8 +130,8 @@ func (t *Traversal) chooseAnchors(now time.Time) {
 	}
 }
 
-// siteOf returns what the machines of one LAN have in common: their router's IPv4 address, or the
-// prefix of their IPv6 addresses.
+// siteOf returns an identifier that the machines of one LAN share: their router's IPv4 address, or the prefix of their IPv6
+// addresses.
 func siteOf(addr netip.Addr) netip.Addr {
 	if addr.Is4() {
 		return addr

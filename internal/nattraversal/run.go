@@ -81,7 +81,7 @@ func (t *Traversal) handleRequests(now time.Time) {
 	}
 }
 
-// updatePeers makes the peers those to which the switch has paths.
+// updatePeers adds and removes peers to match the switch's paths.
 func (t *Traversal) updatePeers(now time.Time) {
 	old, paths := t.peerTable(), t.sw.Paths()
 	peers := make(map[netip.Addr]*peer, len(paths))
@@ -118,8 +118,7 @@ func (t *Traversal) newPeer(vtep netip.Addr) *peer {
 	return p
 }
 
-// networkChanged checks the paths in use and those to the anchors, and forgets what was measured of
-// the others.
+// networkChanged checks the paths that are in use or lead to anchors, and discards the measurements of other paths.
 func (t *Traversal) networkChanged(now time.Time) {
 	t.sites = nil
 	for _, p := range t.list {

@@ -11,10 +11,9 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
-// A server that closes its listener resets the connections that it has not accepted, and most
-// servers that stop close those on which no request has arrived. Their clients have had a
-// SYN-ACK, so no balancer can take them to another backend. A stop signal therefore waits for
-// them.
+// A server that closes its listener resets the connections that it has not accepted, and most stopping servers close
+// connections on which no request has arrived. Their clients have had a SYN-ACK, so no balancer can take them to another
+// backend. A stop signal therefore waits for them.
 
 const (
 	// maxHandshakeTime limits the wait. It covers a SYN-ACK that is repeated after 1 s and 3 s.
@@ -48,9 +47,8 @@ func (s *Session) WatchHandshakes() *Handshakes {
 	return h
 }
 
-// Wait returns when the sandbox's servers have accepted all connections, and those that are
-// new since WatchHandshakes have ended or had a second for their first request. It waits for
-// five seconds at most, and until ctx ends.
+// Wait returns when the sandbox's servers have accepted all connections, and each connection that is new since WatchHandshakes
+// has ended or has had a second for its first request. It waits for five seconds at most, and until ctx ends.
 func (h *Handshakes) Wait(ctx context.Context) {
 	defer h.table.Close()
 	ctx, cancel := context.WithTimeout(ctx, maxHandshakeTime)

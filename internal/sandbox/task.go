@@ -18,8 +18,8 @@ import (
 // DefaultOrphan is how long a task lives without a node.
 const DefaultOrphan = 10 * time.Second
 
-// startTimeout limits the wait for a task's shim. A shim that fails is noticed at once;
-// one that works takes many seconds if the machine has far more to do than it can.
+// startTimeout limits the wait for a task's shim. A shim that fails is noticed at once; a working shim takes many seconds on
+// an overloaded machine.
 const startTimeout = time.Minute
 
 // A Child is a task's shim, for the process that started it.

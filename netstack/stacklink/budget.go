@@ -159,7 +159,7 @@ func (e *budgeted) uncount() {
 	}
 }
 
-// An endpointQueue has what both directions of an endpoint need to be a [budget.Queue].
+// An endpointQueue is the part of a [budget.Queue] that both directions of an endpoint share.
 type endpointQueue struct {
 	ep      tcpip.Endpoint
 	buffer  budget.Buffer

@@ -59,7 +59,7 @@ const (
 	awaitGVisor       // gVisor has to process an ACK that the sender has seen
 )
 
-// directState is what a [sender] knows about direct data.
+// directState is a [sender]'s state for direct data.
 type directState struct {
 	owner    *budgeted // nil before the first attempt
 	active   bool      // the last write was direct
@@ -262,7 +262,7 @@ func (s *sender) directDeadlineLocked() time.Duration {
 	return s.advanced + min(tcp.MinRTO<<min(s.direct.timeouts, mostDoublings), maxRTO)
 }
 
-// expireDirectLocked does for direct data what gVisor's retransmission timer does for its own.
+// expireDirectLocked handles a retransmission timeout of direct data, which gVisor's timer does not cover.
 func (s *sender) expireDirectLocked(now time.Duration) {
 	if s.direct.unacked && now >= s.directDeadlineLocked() {
 		s.advanced = now

@@ -17,8 +17,8 @@ const reassembleTimeout6 = time.Minute
 // reassembly are used up too, unless the fragments are tiny.
 const maxPartial = 4096
 
-// fragments follows the reassembly of datagrams, because gVisor does not count those that it
-// gives up. The zero value is ready to use.
+// fragments tracks the reassembly of datagrams, because gVisor does not count the datagrams that it discards. The zero value
+// is ready to use.
 type fragments struct {
 	mu      sync.Mutex
 	partial map[datagramID]partialDatagram

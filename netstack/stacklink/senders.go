@@ -45,7 +45,7 @@ type senders struct {
 	untilSweep int
 }
 
-// A handshake has what the SYNs of a connection say, until the stack's is acknowledged.
+// A handshake keeps the options of a connection's SYNs until the stack's SYN is acknowledged.
 type handshake struct {
 	sent   bool // the stack's SYN
 	sentAt time.Duration

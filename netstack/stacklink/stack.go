@@ -1,7 +1,6 @@
-// Package stacklink has what all gVisor stacks on a network share: the link with segmentation
-// offload, the TCP options, congestion control (sender.go), buffers within the budget
-// for memory (budget.go), and conversions between gVisor's types and Go's. It is portable, and
-// changes nothing global.
+// Package stacklink has the parts that all gVisor stacks on a network share: the link with segmentation offload, the TCP
+// options, congestion control (sender.go), buffers within the budget for memory (budget.go), and conversions between gVisor's
+// types and Go's. It is portable, and changes nothing global.
 package stacklink
 
 import (

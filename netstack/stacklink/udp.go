@@ -40,7 +40,7 @@ type Datagram struct {
 	Header
 }
 
-// A Header has what an IP header says about the packet's way.
+// A Header has the fields of an IP header that control the packet's forwarding.
 type Header struct {
 	TTL uint8 // or hop limit
 	// InsistsOnDF is set for IPv4 with DF and the ID 0. Linux sets DF by default too, but then with a counter as the ID.
@@ -91,7 +91,7 @@ func (u *UDP) Enqueue(frame []byte, packets int) (taken, flush bool) {
 	return true, u.out.Pass(d.From.Port()^d.To.Port(), to, d.Run)
 }
 
-// Flush sends what the flows have made of the frames of Enqueue.
+// Flush sends the output that the flows have produced from the frames of Enqueue.
 func (u *UDP) Flush() { u.out.Flush() }
 
 // IsUDP reports whether UDP follows the IP header.

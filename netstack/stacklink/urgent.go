@@ -32,7 +32,8 @@ type urgentBytes struct {
 
 // received notes the urgent byte of a segment, before the stack gets it.
 //
-// Only the segment that contains the byte counts. The pointer of earlier ones is a mere 0xffff if the byte is far ahead.
+// Only the segment that contains the byte counts. The urgent pointer of earlier segments is only 0xffff if the byte is far
+// ahead.
 func (u *urgentBytes) received(l *Link, ip encap.IP, segment encap.TCP) {
 	const mask = encap.TCPFlagURG | encap.TCPFlagACK | encap.TCPFlagSYN | encap.TCPFlagRST
 	if segment.Flags()&mask != encap.TCPFlagURG|encap.TCPFlagACK {

@@ -28,7 +28,7 @@ func (s *Stack) openFlowOf(d stacklink.Datagram) datagram.Receiver {
 	return nil
 }
 
-// handleUDP handles the first datagram of a flow, and those that came in fragments.
+// handleUDP handles the first datagram of a flow, and fragmented datagrams.
 func (f *forwarder) handleUDP(d stacklink.Datagram) {
 	flow, err := f.flows.Flow(flowKey{d.From, d.To}, func() (*udpflow.RelayFlow, error) {
 		client, port := d.From, d.To.Port()

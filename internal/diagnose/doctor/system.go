@@ -133,8 +133,8 @@ func (h *host) memory() diagnose.Finding {
 	return ok("memory", "%s", found)
 }
 
-// fairFiles is the limit of open files at which a node serves about 1,400 proxied connections, and
-// amplyFiles the one that the remedy names.
+// fairFiles is the limit of open files at which a node serves about 1,400 proxied connections, and amplyFiles is the limit
+// that the remedy advises.
 const (
 	fairFiles  = 4096
 	amplyFiles = 65536

@@ -101,7 +101,7 @@ func (c Cache) write(e Entry) error {
 	return os.Rename(f.Name(), c.path(e.Key)) //nolint:forbidigo // a cache with several writers
 }
 
-// List returns all entries, the one that was used last first. A damaged entry has only its key and time.
+// List returns all entries, the most recently used first. A damaged entry has only its key and time.
 func (c Cache) List() (list []Entry, err error) {
 	files, err := os.ReadDir(c.dir)
 	if errors.Is(err, fs.ErrNotExist) {

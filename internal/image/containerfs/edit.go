@@ -12,7 +12,7 @@ import (
 const (
 	// maxEdited limits the size of a file that Edit changes, in bytes.
 	maxEdited = 1 << 20
-	// maxAnswer limits what a child answers, in bytes: some hundred thousand changed files.
+	// maxAnswer limits a child's answer, in bytes. That is enough for some hundred thousand changed files.
 	maxAnswer = 64 << 20
 )
 

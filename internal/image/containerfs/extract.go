@@ -28,8 +28,8 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 	return newExtractor(r, dir, keepKind).run(in)
 }
 
-// ExtractEach is like Extract. It calls each before it creates an entry, which each may change.
-// If each returns [fs.SkipDir], that one entry is left out.
+// ExtractEach is like Extract. Before it creates an entry, it passes the entry to the function each, which may change it, or
+// skip it by returning [fs.SkipDir].
 func (r *Root) ExtractEach(dir string, in io.Reader, each func(*tar.Header) error) error {
 	x := newExtractor(r, dir, false)
 	x.each = each

@@ -239,8 +239,8 @@ func (c *copier) attributes(name string, st fs.FileInfo) error {
 	return errors.Join(c.owner(name, st), c.to.Chmod(name, mode(st)), c.extendedAttributes(name, st), c.times(name, st))
 }
 
-// extendedAttributes copies those that the target takes: a container starts without the others, as it
-// does when its image is unpacked.
+// extendedAttributes copies the extended attributes that the target accepts. A container starts without the others, as it does
+// when its image is unpacked.
 func (c *copier) extendedAttributes(name string, st fs.FileInfo) error {
 	if st.Mode().Type() == fs.ModeNamedPipe {
 		return nil

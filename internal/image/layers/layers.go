@@ -123,7 +123,7 @@ func IsWhiteout(info fs.FileInfo) bool {
 	return ok && info.Mode()&fs.ModeCharDevice != 0 && st.Rdev == 0
 }
 
-// IsOpaque reports whether a directory of a layer hides those of lower layers.
+// IsOpaque reports whether a directory of a layer hides the same directory in lower layers.
 func IsOpaque(dir string) bool {
 	value := make([]byte, 1)
 	n, err := unix.Lgetxattr(dir, opaque, value)

@@ -24,15 +24,14 @@ type fields struct {
 	refuses map[string]answer
 }
 
-// An answer is what the client gets if a field is set.
+// An answer is the warning or error for a field that is set.
 type answer struct {
 	text  string
 	needs string // no answer on a node with this controller of cgroups
 }
 
-// Check returns a warning for each field of a request that has no effect here, and an
-// error that names all fields which are refused. request is a pointer to a struct.
-// controllers are those of the node's cgroup.
+// Check returns a warning for each field of a request that has no effect here, and an error that names all fields which are
+// refused. request is a pointer to a struct. controllers lists the controllers of the node's cgroup.
 func (t Table) Check(request any, controllers []string) (warnings []string, err error) {
 	c := checker{table: t, controllers: controllers}
 	c.visit(reflect.ValueOf(request))

@@ -15,8 +15,8 @@ type clients struct {
 	meshed []*conn // of managers that have announced clients
 }
 
-// add makes a connection known by the node's addresses, in place of older ones of the node.
-// It reports false if there are too many.
+// add registers a connection under its node's addresses, and replaces that node's older connections. It reports false if there
+// are too many.
 func (t *clients) add(c *conn, now int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -105,7 +105,7 @@ func (l *link) isUsable(now int64) bool {
 	return l.conn == nil || !l.conn.suspect(now)
 }
 
-// servingLocked returns the first n relays, without those that have said that they forward nothing.
+// servingLocked returns the first n relays, skipping relays that have declined to forward.
 func (r *Relay) servingLocked(n int) []netip.AddrPort {
 	if len(r.refusing) == 0 {
 		return r.relays[:min(len(r.relays), n)]
@@ -146,9 +146,8 @@ func (l *link) idle(now int64) bool {
 	return now-used > int64(idleTime)
 }
 
-// checkLinksLocked closes connections that are no longer wanted. It has those replaced that have
-// stopped answering, since a router may have forgotten them, and those whose certificates
-// end soon.
+// checkLinksLocked closes connections that are no longer wanted. It replaces connections whose certificates expire soon, and
+// silent connections, which a router may have forgotten.
 func (r *Relay) checkLinksLocked(now int64) {
 	for _, l := range r.links {
 		switch {
@@ -241,7 +240,7 @@ func (r *Relay) current(l *link) (c *conn, ended bool) {
 	return l.conn, false
 }
 
-// connect opens a link's connection, in place of the one that it may have.
+// connect opens a link's connection, and replaces an existing one.
 func (r *Relay) connect(l *link) (*conn, error) {
 	c, err := r.openLink(l)
 	r.mu.Lock()

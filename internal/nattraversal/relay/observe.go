@@ -26,7 +26,7 @@ type DialBack struct {
 	Nonce                [NonceLen]byte
 }
 
-// allowed refuses destinations that cannot be those of a node whose connection comes from seen.
+// allowed refuses destinations that cannot belong to a node that connects from the address seen.
 func (d *DialBack) allowed(seen netip.Addr) bool {
 	bothLoopback := d.Addr.IsLoopback() && seen.IsLoopback()
 	plausible := d.Addr.IsGlobalUnicast() || bothLoopback
@@ -61,7 +61,7 @@ func (d *DialBack) run(ctx context.Context, seen, local netip.Addr) {
 	send(&tcp, "tcp", d.GossipPort, 1)
 }
 
-// An Observation is what a relay says about a connection of this node.
+// An Observation is a relay's report on a connection of this node.
 type Observation struct {
 	Seen, Local netip.AddrPort // its source at the relay, and here: they differ behind NAT or a proxy
 	Server      netip.Addr     // the relay's address in gossip

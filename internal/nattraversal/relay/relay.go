@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
-// Kind is what a packet between two nodes belongs to.
+// Kind is the type of traffic in a packet between two nodes.
 type Kind uint8
 
 // Kinds of packets.
@@ -36,9 +36,9 @@ type Config struct {
 	Addr        netip.Addr                         // this node's address in gossip
 	Credentials func() (crypto.Credentials, error) // the node's swarm certificate, its CA roots and cluster ID; asked for each handshake
 	Removed     func(nodeID string) bool           // nodes that were removed from the swarm: refused, and disconnected by Forget
-	// Receive is called for packets for this node. It must not keep b; several goroutines
-	// may call it. It must not block: the connection's other packets wait meanwhile. The
-	// sender's address is what the relay says: packets have to authenticate themselves.
+	// Receive is called for packets for this node. It must not keep b; several goroutines may call it. It must not block: the
+	// connection's other packets wait meanwhile. Only the relay vouches for the sender's address, so the receiver has to
+	// authenticate each packet.
 	Receive func(from netip.Addr, kind Kind, b []byte)
 	Serve   bool // forward packets of other nodes
 	// Changed is called when a connection of this node to a relay begins, fails or ends; see

@@ -190,8 +190,8 @@ func (r *Relay) returned(l *link, to netip.Addr, b []byte) {
 	r.routeLocked(to, kind+attempt, b[1:], now)
 }
 
-// searchLocked connects to one more relay if all to which this node is connected have returned
-// packets for an address: the node behind it may keep connections to others.
+// searchLocked connects to one more relay if all connected relays have returned packets for an address. The node with that
+// address may be connected to other relays.
 func (r *Relay) searchLocked(to netip.Addr, now int64) {
 	for _, a := range r.servingLocked(maxSearched) {
 		switch l := r.links[a]; {

@@ -62,8 +62,8 @@ type Switch interface {
 
 // An Enforcer gives the ports of a node's switch their rules. All methods are safe for concurrent use.
 type Enforcer struct {
-	// Changed is called after each change that may forbid open connections, for those that bypass the
-	// switch. Replace it before the first use of the enforcer.
+	// Changed is called after each change that may forbid open connections, so that the caller can check the connections that
+	// bypass the switch. Replace it before the first use of the enforcer.
 	Changed func()
 
 	sw       Switch
@@ -85,7 +85,7 @@ type Enforcer struct {
 	ports   map[portAddr]*port
 }
 
-// A view is what decisions read. It never changes.
+// A view is the immutable state from which decisions are made.
 type view struct {
 	policy   *policy.Policy
 	hasRules bool
@@ -95,7 +95,7 @@ type view struct {
 	// removed has the last policy of each removed service whose tasks still run.
 	removed map[string]*policy.Policy
 	ports   map[portAddr]*portRules // those with rules
-	// headerPorts are those of the node's tasks, by service ID.
+	// headerPorts has the PROXY protocol ports of the node's tasks, by service ID.
 	headerPorts map[string][]*HeaderPorts
 	// replaced is closed when a view has another policy.
 	replaced chan struct{}
@@ -160,8 +160,8 @@ func (e *Enforcer) CurrentServices() ([]*policy.Service, error) {
 	return slices.Collect(maps.Values(e.state.Services)), nil
 }
 
-// checkVersion refuses the state of a manager that lags behind what the node knows. The leader is always
-// right: a restored backup has earlier versions.
+// checkVersion refuses a manager's state if it is older than the node's. The leader is always right: a restored backup has
+// earlier versions.
 func (e *Enforcer) checkVersion(c *policy.Change) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -316,7 +316,7 @@ func (e *Enforcer) Balance(serviceID string) *directory.Balance { return e.curre
 // StableSlots reports whether a service has the label ovnd.slots=stable. It returns nil if that is unknown.
 func (e *Enforcer) StableSlots(serviceID string) *bool { return e.current(serviceID).StableSlots }
 
-// current returns what a manager has said about a service, or the zero value if no manager is sending changes.
+// current returns a service's current state from a manager, or the zero value if no manager is sending changes.
 func (e *Enforcer) current(serviceID string) policy.Service {
 	v := e.view.Load()
 	if s := v.policy.Service(serviceID); s != nil && v.heard && e.Health().Lost == nil {

@@ -53,7 +53,7 @@ type port struct {
 	services []*Service
 	limits   []*portLimit
 	balancer *balancer
-	// labels are those that its current rules came from, by service ID.
+	// labels has the labels from which its current rules were made, by service ID.
 	labels map[string]map[string]string
 }
 
@@ -180,7 +180,7 @@ func (p *port) labelsIn(v *view, snap *directory.Snapshot) map[string]map[string
 	return labels
 }
 
-// sameAs reports whether the switch needs no new rules for p. With new ones it reads the port's connections again.
+// sameAs reports whether the switch needs no new rules for p. New rules make the switch check the port's connections again.
 func (r *portRules) sameAs(p *port, labels map[string]map[string]string) bool {
 	return slices.Equal(r.services, p.services) && slices.Equal(r.limits, p.limits) && r.balancer == p.balancer &&
 		reflect.DeepEqual(r.labels, labels)

@@ -43,7 +43,7 @@ func (h *HeaderPorts) covers(f firewall.Flow) bool {
 	return found
 }
 
-// headerPortsLocked returns those of this node's tasks, by service ID.
+// headerPortsLocked returns the PROXY protocol ports of this node's tasks, by service ID.
 func (e *Enforcer) headerPortsLocked() map[string][]*HeaderPorts {
 	byService := make(map[string][]*HeaderPorts)
 	for _, p := range e.ports {
@@ -89,7 +89,7 @@ func (v *view) decideHeaderPort(snap *directory.Snapshot, s *Service, q firewall
 	return firewall.Allow
 }
 
-// isOnOtherNode reports whether a load balancer is on another node of ovnd. Only those need the mark.
+// isOnOtherNode reports whether a load balancer is on another node of ovnd. Only such balancers need the mark.
 func isOnOtherNode(snap *directory.Snapshot, balancer *directory.Endpoint) bool {
 	for _, node := range snap.Identities {
 		if node.VTEP == balancer.VTEP {

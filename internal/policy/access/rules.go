@@ -32,8 +32,8 @@ func (r *portRules) Decide(q firewall.Query) firewall.Verdict {
 	return v.decideServices(snap, r.services, q)
 }
 
-// decideServices decides about a flow to a port that counts as some services. All those that the flow's local end
-// belongs to have to allow it. If it belongs to none, it may be any's.
+// decideServices decides on a flow to a port that stands for several services. Each service that the flow's local end belongs
+// to has to allow the flow. An end that belongs to no service is treated as if it could belong to any.
 func (v *view) decideServices(snap *directory.Snapshot, services []*Service, q firewall.Query) firewall.Verdict {
 	if slices.ContainsFunc(services, func(s *Service) bool { return s.Proxy == q.Remote.Addr() && s.serves(q.Flow) }) {
 		return firewall.Allow
@@ -81,8 +81,8 @@ func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Qu
 	}
 }
 
-// decideIngress accepts only what may have arrived at a published port. Tasks of other services are on the
-// ingress network too. p may be nil.
+// decideIngress accepts only flows that may have arrived at a published port. Tasks of other services are on the ingress
+// network too. p may be nil.
 func decideIngress(snap *directory.Snapshot, p *policy.Policy, s *Service, q firewall.Query) firewall.Verdict {
 	ep := snap.Endpoints.At(q.Remote.Addr())
 	isPublished := slices.ContainsFunc(s.Published, func(port directory.Port) bool {

@@ -66,7 +66,7 @@ func Find(proc string) *Group {
 	return &Group{dir: dir, controllers: slices.DeleteFunc(slices.Clone(limitControllers), func(c string) bool { return !slices.Contains(has, c) })}
 }
 
-// Controllers returns those of cpu, memory and pids that are enforced.
+// Controllers returns the enforced controllers among cpu, memory and pids.
 func (g *Group) Controllers() []string {
 	if g == nil {
 		return nil

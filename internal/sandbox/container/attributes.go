@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/internal/sandbox/container/launch"
 )
 
-// Attributes are properties that a container's processes inherit from its command. The
-// zero value leaves those of the node.
+// Attributes are properties that a container's processes inherit from its command. With the zero value they inherit the
+// node's.
 type Attributes struct {
 	// NoNewPrivileges takes effect from set-user-ID programs such as sudo.
 	NoNewPrivileges bool

@@ -65,7 +65,7 @@ func mountLauncherDir(dev string) error {
 // be the machine's /dev, which has to stay as it is.
 const spareDir = "/.ovnd"
 
-// ownDir returns what the function of this name will return inside of r.
+// ownDir returns the path that the function ownDir will return inside r.
 func (r *Root) ownDir() string {
 	if slices.ContainsFunc(r.Mounts, func(m Mount) bool { return filepath.Clean(m.Target) == "/dev" }) {
 		return spareDir

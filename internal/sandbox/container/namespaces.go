@@ -43,7 +43,7 @@ const (
 // reportTimeout limits the wait for a launcher. It runs with the limits of the container.
 const reportTimeout = 10 * time.Second
 
-// A namespace is one that a launcher joins.
+// A namespace is a Linux namespace for a launcher to join.
 type namespace struct {
 	name string
 	flag int
@@ -204,8 +204,8 @@ func (id *Identity) launch(program *os.File, argv []string, attr *syscall.ProcAt
 	return pid, nil
 }
 
-// readReport reads what a launcher writes: the seccomp listener, if there is one, the
-// ID of its next process, and a zero byte of that process; or an error.
+// readReport reads a launcher's report: the seccomp listener, if there is one, the ID of its next process, and a zero byte of
+// that process; or an error.
 func (id *Identity) readReport(fd int) (pid int, err error) {
 	report, rights := make([]byte, 256), make([]byte, unix.CmsgSpace(4))
 	for ready := false; !ready || pid == 0; {

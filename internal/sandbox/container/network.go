@@ -44,8 +44,8 @@ func EnterNewNetwork(ids *IDs, mount func() error) error {
 	return nil
 }
 
-// newNamespace creates a user namespace for a container's commands, and further namespaces for flags. It returns the one
-// that has the name in /proc/PID/ns.
+// newNamespace creates a user namespace for a container's commands, and further namespaces for flags. It returns the namespace
+// that is called name in /proc/PID/ns.
 func newNamespace(ids *IDs, flags uintptr, name string) (*os.File, error) {
 	l := launch.New("/")
 	l.Call("wait", unix.SYS_PPOLL, 0, 0, 0, 0, 0)

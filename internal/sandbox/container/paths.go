@@ -60,9 +60,8 @@ func CheckTarget(path string) error {
 	return nil // found when it is created
 }
 
-// openTarget opens the target of a mount only as a place. It creates the target, and the
-// directories above it, if they are missing, also behind symbolic links such as /var/run in
-// many images.
+// openTarget opens the target of a mount with O_PATH. It creates the target, and the directories above it, if they are
+// missing, also behind symbolic links such as /var/run in many images.
 func openTarget(path string, isDir bool) (int, error) {
 	links := maxLinks
 	return openOrMake(unix.AT_FDCWD, filepath.Clean("/"+path), isDir, &links)

@@ -18,8 +18,7 @@ import (
 // as files of lxcfs, until the command has its own /proc. Their names are the escaped targets.
 const procMounts = ".proc"
 
-// stageProcMounts changes the targets of such mounts. It refuses those that belong to a
-// process.
+// stageProcMounts changes the targets of such mounts. It refuses targets in the directory of a process.
 func (r *Root) stageProcMounts() error {
 	r.Mounts = slices.Clone(r.Mounts)
 	for i := range r.Mounts {

@@ -5,7 +5,7 @@ import (
 	"github.com/ovnd/ovnd/internal/image/owners"
 )
 
-// A Step has what only the root of a build step has.
+// A Step has the further settings of a build step's root.
 type Step struct {
 	// Sources are mounted first, so that the sources of Mounts can be in them.
 	Sources []layers.Stack

@@ -83,8 +83,8 @@ func startThenMap(cmd *exec.Cmd, asRoot bool, writeMaps func(pid int) error) err
 	return err
 }
 
-// waitingLauncher returns a launcher that reads a byte from a pipe, and then executes a program. The arguments are its
-// descriptors of these and of itself.
+// waitingLauncher returns a launcher that reads a byte from a pipe, and then executes a program. The arguments are the
+// launcher's descriptors for the pipe, the program and the launcher.
 func waitingLauncher(pipe, program, self int, asRoot bool) (*os.File, error) {
 	l := launch.New(fmt.Sprintf("/proc/self/fd/%d", program))
 	l.Call("wait for the IDs of the namespace", unix.SYS_READ, pipe, make([]byte, 1), 1)

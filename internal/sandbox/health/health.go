@@ -194,7 +194,7 @@ func (c Config) next(s State, r Result) State {
 	return s
 }
 
-// Command returns what a probe executes, from the Test of a Docker health check:
+// Command returns a probe's command, from the Test of a Docker health check:
 //
 //	(nothing), NONE             ok is false: there is no check
 //	CMD, program, arguments…    the program

@@ -11,7 +11,7 @@ import (
 type View struct {
 	// Gateway is the address of a task's gateway, with the length of its subnet. It is zero if there is none.
 	Gateway netip.Prefix
-	// Subnets are those of the task's networks. Their host bits do not matter.
+	// Subnets has the subnets of the task's networks. Their host bits do not matter.
 	Subnets []netip.Prefix
 }
 

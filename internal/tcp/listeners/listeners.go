@@ -1,5 +1,5 @@
-// Package listeners finds the sockets on which a command listens, and the addresses that reach only these sockets, and not
-// those of another program.
+// Package listeners finds the sockets on which a command listens, and the addresses that reach these sockets and no other
+// program's.
 package listeners
 
 import (

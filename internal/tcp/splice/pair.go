@@ -47,7 +47,7 @@ type Pair struct {
 	drained chan struct{} // closed with the ends; nil unless an end has failed
 }
 
-// An endState is what a pair knows about an end.
+// An endState is the state of one end of a pair.
 type endState struct {
 	shut     bool // the direction that writes to it is ending
 	finished bool // that direction has ended

@@ -37,7 +37,7 @@ func CountConns(a, b net.Conn, count func(n int)) {
 		func() error { return p.Writes[SideA].Check(a, p.copyStream(b, a, &p.Writes[SideB])) })
 }
 
-// copyStream copies one direction, and returns an error for [Pair.Finish]. writes are those of dst.
+// copyStream copies one direction, and returns an error for [Pair.Finish]. writes tracks the writes to dst.
 func (p *Pair) copyStream(dst, src net.Conn, writes *Writes) error {
 	in, buffers, urgent := budget.LazyStream(src), p.newStreamBuffers(dst, src), p.newUrgentCopy(dst, src, writes)
 	defer in.Release()

@@ -20,7 +20,7 @@ func socketStatus(fd uintptr) Status {
 	return s
 }
 
-// poll returns those of the events that a socket has now, and POLLERR and POLLHUP.
+// poll returns the requested events that a socket has now, and POLLERR and POLLHUP.
 func poll(fd uintptr, events int16) int16 {
 	socket := [...]unix.PollFd{{Fd: int32(fd), Events: events}}
 	for {

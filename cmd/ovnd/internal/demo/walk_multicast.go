@@ -17,7 +17,7 @@ const group = "239.192.0.7:5007"
 // A groupAnswer is the result of the probes join and announce.
 type groupAnswer struct{ From string } // the sender's address; empty if nothing came
 
-// multicast lets all tasks but one join a group, to which that one sends.
+// multicast lets one task send to a group that all other tasks have joined.
 func (w *walk) multicast(ctx context.Context, s *stepRun) error {
 	from, members := w.tasks[0], w.tasks[1:]
 	answers := make([]groupAnswer, len(members))

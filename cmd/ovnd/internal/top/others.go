@@ -48,7 +48,7 @@ func peerRow(c *types.Counters, n *types.NodeCounters) int {
 	return 1 + i // after this node's row
 }
 
-// addRows adds the rows of other nodes. It sums up those of one network, service or reason of drops.
+// addRows adds the rows of other nodes. It sums the rows that are for the same network, service or drop reason.
 func addRows(list, more []row) []row {
 	type key struct {
 		section       section

@@ -74,8 +74,8 @@ func index[T any](list []T, key func(*T) string) map[string]T {
 	return m
 }
 
-// ownRows returns the rows of one node: first its own, then those of its peers, then the other sections.
-// before is the previous reading, or nil.
+// ownRows returns the rows of one node: its totals, its peers, and then the other sections. before is the previous reading, or
+// nil.
 func ownRows(before, after *types.Counters) []row {
 	r := newRater(before, after)
 	if before == nil {

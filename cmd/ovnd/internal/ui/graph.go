@@ -12,7 +12,7 @@ type Graph struct {
 	Edges   []Edge  `json:"edges"`
 	// Since is when the counts begin. It is zero until the flow log has been read.
 	Since time.Time `json:"since,omitzero"`
-	// Swarm is set if all nodes were asked. Otherwise the edges are those with an end on this node.
+	// Swarm is set if all nodes were asked. Otherwise the graph has only edges with an end on this node.
 	Swarm bool `json:"swarm"`
 	// Warnings say what the graph lacks, or why there is no flow log.
 	Warnings []string `json:"warnings,omitempty"`
@@ -23,7 +23,7 @@ type Party struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 	Kind string `json:"kind"` // [types.FlowService] and so on
-	// Stack and Rules, which has a line KEY=VALUE for each label, are those of a service. Only managers know them.
+	// Stack and Rules describe a service, and only managers know them. Rules has a line KEY=VALUE for each label.
 	Stack string `json:"stack,omitempty"`
 	Rules string `json:"rules,omitempty"`
 	// Egress is a service's label ovnd.egress, as KEY=VALUE.
@@ -49,7 +49,7 @@ type Edge struct {
 	More  int    `json:"more,omitempty"`
 }
 
-// The values of [Edge.Sealing] beside those of [types.PeerCounters.Packets].
+// [Edge.Sealing] has these values, and the values of [types.PeerCounters.Packets].
 const (
 	SealingLocal   = "one node" // the packets cross no wire
 	SealingOutside = "outside"  // one end is not in the swarm
@@ -71,7 +71,8 @@ type Flow struct {
 // Totals are the counters of all nodes that have answered.
 type Totals struct {
 	Services map[string]ServiceTotal `json:"services"` // by name
-	// Drops counts packets by network name and reason. The empty name has those of all networks and of none.
+	// Drops counts packets by network name and reason. The empty name has the node's totals, including drops outside any
+	// network.
 	Drops map[string]map[string]uint64 `json:"drops"`
 }
 

@@ -66,7 +66,7 @@ type Node struct {
 	Self  bool   `json:"self,omitempty"`
 	Role  string `json:"role,omitempty"`  // manager, leader or worker
 	State string `json:"state,omitempty"` // ready, down, …; drained and paused nodes say so
-	// Warnings are those that the node has reported to the managers, one a line.
+	// Warnings has the health warnings that the node has reported to the managers, one a line.
 	Warnings string `json:"warnings,omitempty"`
 }
 

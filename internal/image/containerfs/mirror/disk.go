@@ -68,8 +68,8 @@ func freeBytes(fd int) int64 {
 	return int64(fs.Bavail) * fs.Bsize
 }
 
-// CheckRoom returns an error with ENOSPC unless size bytes fit on a file's disk, beside the headroom for running
-// services: a twentieth of the disk, up to 1 GiB.
+// CheckRoom returns an error with ENOSPC unless size bytes fit on a file's disk and leave headroom for running services: a
+// twentieth of the disk, up to 1 GiB.
 func CheckRoom(fd int, size int64) error {
 	var fs unix.Statfs_t
 	if unix.Fstatfs(fd, &fs) != nil || fs.Blocks == 0 {

@@ -109,7 +109,7 @@ func refuseLoss(what, _ string) error {
 	return fmt.Errorf("the copy would lose %s: %s", what, remedy)
 }
 
-// losses counts what files have not got, by its kind.
+// losses counts the attributes that could not be copied, by kind.
 type losses map[string]loss
 
 type loss struct {

@@ -15,7 +15,7 @@ import (
 // A tree writes entries below a root directory. It distrusts them: it opens one name at a time, and follows no link.
 type tree struct {
 	dirs []*directory // from the root to the directory of the latest entry
-	// lose is told what a file does not get. It returns nil if the copy may continue.
+	// lose records an attribute that could not be copied. It returns nil if the copy may continue.
 	lose func(what, path string) error
 	// done closes a file or directory that has changed.
 	done func(fd int)

@@ -35,8 +35,7 @@ var defaultCapabilities = []string{
 	"NET_BIND_SERVICE", "SYS_CHROOT", "KILL", "AUDIT_WRITE",
 }
 
-// leave returns the default capabilities changed by add and drop, whose names are those
-// of --cap-add.
+// leave returns the default capabilities, changed by add and drop. These have names as for --cap-add.
 func leave(add, drop []string) ([]string, error) {
 	caps := defaultCapabilities
 	for _, change := range []struct {

@@ -77,8 +77,8 @@ func dockerFilter(p *specs.LinuxSeccomp, abis []seccomp.ABI) (container.Filter, 
 	return seccomp.Assemble(policies), nil
 }
 
-// hideNewerCalls answers system calls that are newer than the profile with ENOSYS, as runc does. C libraries then use
-// older ones, which they do not after EPERM.
+// hideNewerCalls answers system calls that are newer than the profile with ENOSYS, as runc does. C libraries fall back to
+// older calls after ENOSYS, but not after EPERM.
 func hideNewerCalls(p *seccomp.Policy) {
 	var newest uint32
 	for number := range p.Rules {

@@ -58,8 +58,8 @@ func userFilter(p *specs.LinuxSeccomp, abis []seccomp.ABI) (container.Filter, er
 	return filter, nil
 }
 
-// compile translates a profile and more rules for the first of abis, and for each other one that the profile lists.
-// The first rule that matches a system call decides.
+// compile translates a profile and further rules into a filter. The filter covers the first of abis, and each other ABI that
+// the profile lists. The first rule that matches a system call decides.
 func compile(p *specs.LinuxSeccomp, abis []seccomp.ABI, more ...specs.LinuxSyscall) (policies []seccomp.Policy, err error) {
 	standard, err := action(p.DefaultAction, p.DefaultErrnoRet)
 	if err != nil {
@@ -143,7 +143,7 @@ func condition(a specs.LinuxSeccompArg) (seccomp.Condition, error) {
 	return c, nil
 }
 
-// action translates what a profile does with a system call.
+// action translates a profile's action for a system call.
 func action(name specs.LinuxSeccompAction, errno *uint) (uint32, error) {
 	switch name {
 	case specs.ActAllow:

@@ -55,8 +55,8 @@ type devicesConfig struct {
 	MoveRoute bool // is like Update, and moves the default route too
 }
 
-// A devicesMessage is the result of protocol.StageDevices. Its descriptors are those of an
-// protocol.AttachMessage without a pidfd, and those that keep the redirections.
+// A devicesMessage is the result of protocol.StageDevices. It carries the descriptors of a protocol.AttachMessage without the
+// pidfd, and the descriptors that keep the redirections in place.
 type devicesMessage struct {
 	Error    string       `json:"error,omitempty"`
 	Resolver netip.Addr   `json:"resolver,omitzero"`

@@ -15,8 +15,8 @@ import (
 	"github.com/ovnd/ovnd/internal/sandbox/internal/sys"
 )
 
-// attachResolver opens the resolver's sockets at a free loopback address. In Docker's
-// containers 127.0.0.11 belongs to Docker's resolver. The files are those of freeResolver.
+// attachResolver opens the resolver's sockets at a free loopback address. In Docker's containers 127.0.0.11 belongs to
+// Docker's resolver. It returns the same files as freeResolver.
 func attachResolver(s *model.Spec, path string) (*resolvFile, []*os.File, error) {
 	f, err := readResolv(path)
 	if err != nil {
@@ -30,9 +30,9 @@ func attachResolver(s *model.Spec, path string) (*resolvFile, []*os.File, error)
 // maxResolvers limits the connections of one container.
 const maxResolvers = 32
 
-// freeResolver opens the resolver's sockets at a loopback address that is not a name server in f, and
-// follows all on which other resolvers listen. taken has those: see redirectNames. The files are those
-// of netdev.OpenSharedResolver.
+// freeResolver opens the resolver's sockets at a loopback address that is not a name server in f, and is higher than the
+// addresses of other resolvers. taken lists these addresses: see redirectNames. It returns the same files as
+// netdev.OpenSharedResolver.
 func freeResolver(f *resolvFile) (at netip.AddrPort, taken []netip.Addr, files []*os.File, err error) {
 	var free netip.Addr
 	addr := netdev.ResolverAddr.Addr()

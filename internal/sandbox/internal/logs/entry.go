@@ -31,8 +31,8 @@ func appendEntry(dst []byte, l Line) []byte {
 	return append(l.Time.UTC().AppendFormat(dst, time.RFC3339Nano), entryEnd...)
 }
 
-// quotedBytes has what each byte becomes in a JSON string, if it is no part of a multi-byte character: up to six bytes
-// in little-endian order, and their number in the top byte.
+// quotedBytes has the JSON form of each byte that is not part of a multi-byte character: up to six bytes in little-endian
+// order, and their number in the top byte.
 var quotedBytes = func() (table [256]uint64) {
 	for b := range table {
 		quoted, _ := jsontext.AppendQuote(nil, []byte{byte(b)}) // invalid UTF-8 becomes U+FFFD

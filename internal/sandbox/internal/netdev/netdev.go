@@ -202,7 +202,7 @@ func kernelAddr(in *model.Interface, p netip.Prefix, hasIPv6 bool) *netlink.Addr
 	return addr
 }
 
-// addDefaultRoute adds the default route of IPv4, if the interface has it. One that the container has set itself stays.
+// addDefaultRoute adds the default route of IPv4, if the interface has it. A default route that the container has set stays.
 func addDefaultRoute(in *model.Interface, link netlink.Link, metric int) error {
 	if !in.Gateway.IsValid() || in.Standby {
 		return nil

@@ -32,7 +32,7 @@ func UpdateAddrs(s *model.Spec) error {
 	})
 }
 
-// MoveDefaultRoute takes the routes via their gateways from the interfaces on standby, and gives them to the one that is not.
+// MoveDefaultRoute moves the routes via gateways from the interfaces on standby to the active interface.
 func MoveDefaultRoute(s *model.Spec) error {
 	err := eachDevice(s, func(in *model.Interface, link netlink.Link, _ *netlink.Addr) error {
 		if !in.Standby {

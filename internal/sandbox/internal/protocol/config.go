@@ -90,8 +90,8 @@ func (cfg *Config) Container() *Container {
 	return cfg.Task.Container
 }
 
-// OwnIPC reports whether the sandbox gets its own shared memory, semaphores and message
-// queues. Programs of the machine use those of their user.
+// OwnIPC reports whether the sandbox gets its own shared memory, semaphores and message queues. Programs of the machine share
+// them with their user.
 func (cfg *Config) OwnIPC() bool {
 	c := cfg.Container()
 	return c != nil && !c.Root.HostIPC

@@ -18,9 +18,8 @@ import (
 // "gone" to shims with another protocol version, which ends their commands.
 const Version = 3
 
-// An AttachMessage is a shim's first message on a connection. Its descriptors are
-// those of all queues, beginning with the first interface, then the resolver's UDP and
-// TCP sockets, the socket for Inside, and the command's pidfd.
+// An AttachMessage is a shim's first message on a connection. Its descriptors are all queues, beginning with the first
+// interface, then the resolver's UDP and TCP sockets, the socket for Inside, and the command's pidfd.
 type AttachMessage struct {
 	Version    int               `json:"version"`
 	ID         string            `json:"id"`

@@ -15,8 +15,8 @@ import (
 // runDir has the sockets of the machine's daemons: container engines, D-Bus, systemd and its resolver, SSH agents.
 const runDir = "/run"
 
-// confineCommand hides what a command with a list of allowed hosts could ask for a way out: the directories of the
-// user's nodes, and the sockets below /run except kept. It does nothing if private is empty.
+// confineCommand hides the sockets through which a command could bypass its allowlist: the directories of the user's nodes,
+// and the sockets below /run except kept. It does nothing if private is empty.
 func confineCommand(private []string, kept string) error {
 	if len(private) == 0 {
 		return nil

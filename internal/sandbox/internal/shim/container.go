@@ -109,8 +109,8 @@ func containerRoot(c *protocol.Container, cfg *config) container.Root {
 	return root
 }
 
-// forkExec starts the task's command, or a program that Exec runs beside it. For the latter
-// user is set if it differs from the task's user.
+// forkExec starts the task's command, or a program that Exec runs beside it. For such a program, user is set if it differs
+// from the task's user.
 func (cfg *config) forkExec(user, path string, args []string, attr *syscall.ProcAttr) (pid int, err error) {
 	limits, err := taskLimits(cfg.Task)
 	if err != nil {

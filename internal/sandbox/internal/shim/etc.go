@@ -47,7 +47,7 @@ func etcFiles(s *model.Spec) map[string][]byte {
 	return files
 }
 
-// mountEtcFiles mounts files on those of the machine. It covers a symbolic link, whose target may then be replaced.
+// mountEtcFiles mounts files over the machine's files in /etc. It covers a symbolic link, whose target may then be replaced.
 func mountEtcFiles(files map[string][]byte) error {
 	for name, content := range files {
 		file := filepath.Join(staging, name)

@@ -80,8 +80,7 @@ func newTargets(cfg *config) (*targets, error) {
 	return ts, nil
 }
 
-// openSources opens the sources of those mounts that are private, or of those that are
-// not.
+// openSources opens the sources of either the private mounts or the other mounts.
 func (ts *targets) openSources(t *protocol.Task, private bool) (err error) {
 	for i, m := range t.Mounts {
 		if isPrivate(t, m.Source) != private {

@@ -139,8 +139,8 @@ func (r *shim) inherit() bool {
 	return r.running
 }
 
-// daemons returns the processes that the command left behind, without processes of Exec
-// and those in their sessions.
+// daemons returns the processes that the command left behind, except for the processes of Exec and the members of their
+// sessions.
 func (r *shim) daemons() []proctree.Stat {
 	return slices.DeleteFunc(proctree.Live(proctree.Children(unix.Getpid())), func(p proctree.Stat) bool { return r.sessions[p.Session] })
 }

@@ -173,7 +173,7 @@ func (c *call) mkdir(arg fileArg, mode uint64) result {
 	return c.createEntry(n, mode&^setID, func() error { return unix.Mkdirat(n.dir.fd, n.name, 0o700) })
 }
 
-// symlink creates root's links too, which would otherwise count as those of their directory's owner.
+// symlink creates root's links too, which would otherwise seem to belong to their directory's owner.
 func (c *call) symlink(targetAddr uint64, arg fileArg) result {
 	target, err := c.text(targetAddr)
 	n := c.planEntry(arg)

@@ -10,7 +10,8 @@ import (
 	"github.com/ovnd/ovnd/internal/image/owners"
 )
 
-// maxInodes limits the files without an attribute whose owners a container keeps. Further ones have their directory's.
+// maxInodes limits the owners that a container remembers for files that cannot have an attribute. Further files get their
+// directory's owner.
 const maxInodes = 1 << 20
 
 func (f *file) id() fileID { return fileID{f.st.Dev, f.st.Ino, f.st.Mode & unix.S_IFMT} }
@@ -154,7 +155,8 @@ func (c *call) leadsToProc(arg fileArg) bool {
 	return strings.HasPrefix(l.path, "/proc/") || strings.HasPrefix(l.path, "/dev/fd/")
 }
 
-// access is faccessat2(2). It refuses what the file's mode refuses to the caller, and leaves the rest to the kernel.
+// access is faccessat2(2). It refuses access that the file's mode denies the caller, and leaves all other checks to the
+// kernel.
 func (c *call) access(arg fileArg, wanted uint64) result {
 	caller := c.credentials()
 	if arg.flags&unix.AT_EACCESS == 0 {

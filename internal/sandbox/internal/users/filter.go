@@ -51,7 +51,7 @@ func (m Mode) Filter() []unix.SockFilter {
 	return seccomp.Assemble(policies)
 }
 
-// action returns what the filter does with the calls of a class.
+// action returns the filter's action for a class of calls.
 func (m Mode) action(c class) uint32 {
 	var notify bool
 	switch c {

@@ -34,7 +34,7 @@ type rule struct {
 
 type handler = func(c *call, a arguments) result
 
-// arguments are those of a system call.
+// arguments has the arguments of a system call.
 type arguments = [6]uint64
 
 // cwd is AT_FDCWD as an argument.

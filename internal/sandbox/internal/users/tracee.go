@@ -47,7 +47,7 @@ var layouts = map[uint64]layout{
 	18 * 4: {size: 4, number: 7, result: 0, counter: 15, args: [2]int{0, 1}},     // ARM
 }
 
-// registers are those of a stopped thread.
+// registers has the CPU registers of a stopped thread.
 type registers struct {
 	layout
 	used uint64 // bytes of data that the kernel has filled
