@@ -41,9 +41,9 @@
 //	a field in gossip         discovery/records/records.proto
 //	a drop reason             dataplane/ledger.go, dataplane/drops/help.go
 //	a health warning          api/types/health.go, node/internal/overlay/health.go
-//	a route of the API        ROUTES
-//	a step of a node's start  STEPS
-//	a state of a task         STATES
+//	a route of the API        node/api.go, internal/apiserver, api/types, api/client
+//	a step of a node's start  node/steps.go, node/run.go
+//	a state of a task         node/internal/workload/state.go
 //	a file of the state       internal/disk/statedir/layout.go
 //
 // docs/contributing/architecture.md follows a packet, a connection and a container through the code.

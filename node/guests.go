@@ -81,8 +81,12 @@ func (n *Node) managingGateway() (*gateway.Gateway, error) {
 	return n.currentGateway()
 }
 
-// replace makes connections to a service arrive at dial, until the session is closed.
-func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (apicore.ProxySession, error) {
+// proxyNode implements [proxies.Node].
+type proxyNode struct{ *Node }
+
+func (n proxyNode) TaskHosts(user string) proxies.HostsFunc { return n.tasks.ProxyHosts(user) }
+
+func (n proxyNode) Replace(ctx context.Context, service string, dial gateway.Dial) (*gateway.Replacement, error) {
 	g, err := n.managingGateway()
 	if err != nil {
 		return nil, err

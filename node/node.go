@@ -205,8 +205,7 @@ func (n *Node) openCluster() (err error) {
 	if err != nil {
 		return err
 	}
-	// The overlay and the proxies get these only now, because the control plane needs the tasks, which need them.
-	n.overlay.Swarm, n.proxies.Replace = leaser{n.cluster}, n.replace
+	n.overlay.Swarm = leaser{n.cluster} // only now, because the control plane needs the tasks, which need the overlay
 	n.channel = n.newChannel()
 	n.sandboxd, err = n.tasks.Listen()
 	return err
@@ -219,7 +218,7 @@ func (n *Node) openNetworks() (err error) {
 	}
 	n.overlay.FlowFile = statedir.FlowFile(n.paths.RuntimeDir)
 	n.flowsMark, _ = statedir.MarkInUse(filepath.Dir(n.overlay.FlowFile), 0) // the data plane reports a missing directory
-	n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir)
+	n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir, proxyNode{n})
 	return err
 }
 
@@ -240,7 +239,6 @@ func (n *Node) openTasks() (err error) {
 	if err != nil {
 		return err
 	}
-	n.proxies.TaskHosts = n.tasks.ProxyHosts
 	n.containers, err = containers.Open(containers.Config{
 		Dir: statedir.Stored.In(n.dirs.RunDir), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
 		Cgroup: n.cgroup, Events: n.events, Log: n.log,

@@ -77,14 +77,11 @@ func (p *Proxies) warnOfService(ctx context.Context, ep *nodeEndpoint, program *
 }
 
 func (p *Proxies) replace(ctx context.Context, service string, program *sessions.Program) (sessions.Exposure, error) {
-	if p.Replace == nil {
-		return sessions.Exposure{}, ErrNotManager
-	}
-	replacement, err := p.Replace(ctx, service, program.Dial)
+	replacement, err := p.node.Replace(ctx, service, program.Dial)
 	if err != nil {
 		return sessions.Exposure{}, err
 	}
-	e := sessions.Exposure{Networks: []string{}, Active: func() int { return 0 }}
+	e := sessions.Exposure{Networks: []string{}, Active: replacement.Active}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
 		if !snap.Ingress && p.endpoints.overlay.HasServiceName(snap.ID, service) {
 			e.Networks = append(e.Networks, snap.Name)

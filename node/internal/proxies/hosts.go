@@ -78,7 +78,7 @@ func (hostNetworks) IsDefault() bool { return false }
 // userEndpoint returns the endpoint of the task without TUN that has this user name, or nil. The flow log has a task's
 // connections to the outside, but not those of the node's user.
 func (p *Proxies) userEndpoint(user string) *endpoint.Endpoint {
-	list := p.TaskHosts(user)
+	list := p.node.TaskHosts(user)
 	if list == nil {
 		return nil
 	}

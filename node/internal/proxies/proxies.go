@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"
@@ -28,21 +28,24 @@ import (
 // proxyTimeout is how long the proxy of tasks may take to stop.
 const proxyTimeout = 5 * time.Second
 
+// A Node has the parts of the node that the proxies use.
+type Node interface {
+	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
+	TaskHosts(user string) HostsFunc
+	// Replace makes connections to a service arrive at dial, until the replacement is closed. Only a manager can do that.
+	Replace(ctx context.Context, service string, dial gateway.Dial) (*gateway.Replacement, error)
+}
+
 // Proxies holds the proxies, forwards and exposed ports that this node offers to
 // its user's programs outside of sandboxes. It implements apicore.ProxyBackend.
 type Proxies struct {
 	log       *slog.Logger
+	node      Node
 	endpoints *nodeEndpoints
 	hub       *sessions.Hub
 	drops     *drops.Counters
 	file      string // of savedProxy
 	savedProxy
-	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
-	// Set it before the first connection.
-	TaskHosts func(user string) HostsFunc
-	// Replace makes connections to a service arrive at dial, until the session is closed. On a node that
-	// is not a manager it is nil, or returns [ErrNotManager]. Set it before the first call.
-	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (apicore.ProxySession, error)
 
 	mu    sync.Mutex
 	tasks *subsystem.Subsystem // proxy for tasks without TUN; nil: not started
@@ -55,9 +58,9 @@ type savedProxy struct {
 }
 
 // Open loads the secret of the last run, so that passwords stay valid.
-func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, error) {
+func Open(cfg *config.Config, o *overlay.Overlay, stateDir string, node Node) (*Proxies, error) {
 	p := &Proxies{
-		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname, slices.Sorted(maps.Keys(cfg.Services))),
+		log: cfg.Log, node: node, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname, slices.Sorted(maps.Keys(cfg.Services))),
 		file: statedir.Proxy.In(stateDir), drops: &o.ProxyDrops,
 	}
 	if err := jsonfile.Load(p.file, &p.savedProxy); err != nil || p.Secret == "" {
