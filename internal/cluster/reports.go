@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -48,9 +49,23 @@ func interceptReports(next grpc.UnaryClientInterceptor) grpc.UnaryClientIntercep
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		report, ok := req.(*swarmapi.UpdateTaskStatusRequest)
 		if c := active.Load(); ok && c != nil {
-			req = c.tasks.amend(report)
+			return c.tasks.sendAmended(report, func(amended any) error { return next(ctx, method, amended, reply, cc, invoke, opts...) })
 		}
 		return next(ctx, method, req, reply, cc, invoke, opts...)
+	}
+}
+
+// sendAmended sends a report, and sends it again if a running task's message has changed meanwhile. The controller's
+// report of that change may have overtaken this one, and a manager keeps the status that arrives last.
+func (s *taskSet) sendAmended(report *swarmapi.UpdateTaskStatusRequest, send func(amended any) error) error {
+	isCurrent := func(sent, now *swarmapi.UpdateTaskStatusRequest_TaskStatusUpdate) bool {
+		return sent.Status == nil || sent.Status.State != swarmapi.TaskStateRunning || sent.Status.Message == now.Status.Message
+	}
+	for {
+		sent := s.amend(report)
+		if err := send(sent); err != nil || slices.EqualFunc(sent.Updates, s.amend(report).Updates, isCurrent) {
+			return err
+		}
 	}
 }
 
