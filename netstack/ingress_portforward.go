@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -147,13 +146,6 @@ func (f *PortForward) Number() uint16 {
 		f.improveLocked()
 	}
 	return f.open.number
-}
-
-// Addrs returns the addresses on which the port listens.
-func (f *PortForward) Addrs() []netip.Addr {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.Clone(f.open.at)
 }
 
 // SetSandbox names the task's address on the network of an [Egress] that has the same HostPorts. What the task sends from

@@ -280,3 +280,10 @@ func TestFallbackPortDisplacesNoSocket(t *testing.T) {
 	defer f.shutdown()
 	prints(t, "number", fmt.Sprint(fallback[1]), f.Number())
 }
+
+// Addrs returns the addresses on which the port listens.
+func (f *PortForward) Addrs() []netip.Addr {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.open.at)
+}

@@ -48,9 +48,6 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	if strings.ContainsRune(q.name, '\\') {
 		return nil, false // an escape, which none of our names has
 	}
-	if addrs, ok := c.names[q.name]; ok {
-		return c.addresses(q, addrs, 0), false
-	}
 	var room [8]*index
 	networks := c.networks(room[:0])
 	if isLocalhost(q.name) {

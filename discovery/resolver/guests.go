@@ -126,7 +126,7 @@ func (c *client) guestName(name string, networks []*index) (g guestName, ok bool
 	}
 	domains := c.searchDomains()
 	for _, full := range withDomains(name, domains) {
-		if r, _ := find(networks, full); r != nil || len(c.names[full])+len(c.hostsAddresses(full)) > 0 {
+		if r, _ := find(networks, full); r != nil || len(c.hostsAddresses(full)) > 0 {
 			return g, false
 		}
 	}

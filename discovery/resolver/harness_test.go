@@ -189,3 +189,32 @@ func brief(m *dns.Msg) string {
 	}
 	return strings.Join(words, " ")
 }
+
+// Stats are counters since the server was created. Every query counts once in Queries
+// and once in one of the fields from Local to Malformed.
+type Stats struct {
+	Queries uint64 // received, over UDP and TCP
+	TCP     uint64 // part of Queries received over TCP
+
+	Local     uint64 // answered from the directory or /etc/hosts
+	Forwarded uint64 // forwarded, or delayed until the name was known; answered or not
+	Refused   uint64 // beyond the queue, not allowed to be forwarded, or of an unsupported kind
+	Malformed uint64 // not a query
+
+	Failed   uint64 // part of Forwarded for which no upstream had an answer
+	Silent   uint64 // times that an upstream did not answer in time
+	Bogus    uint64 // answers of upstreams that did not match the question
+	InFlight int    // forwarded, not queued, and not yet answered
+}
+
+// Stats returns the counters. They are read one by one, so sums may be slightly wrong.
+func (s *Server) Stats() Stats {
+	c := &s.stats
+	return Stats{
+		Queries: c.queries.Load(), TCP: c.tcp.Load(),
+		Local: c.local.Load(), Forwarded: c.forwarded.Load(),
+		Refused: c.refused.Load(), Malformed: c.malformed.Load(),
+		Failed: c.failed.Load(), Silent: c.silent.Load(), Bogus: c.bogus.Load(),
+		InFlight: int(s.inFlight.Load()),
+	}
+}

@@ -1,7 +1,6 @@
 package resolver
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +14,6 @@ import (
 
 func TestNames(t *testing.T) {
 	scope := both
-	scope.Names = nil
 	server := serve(t, New(Config{Store: world()}), scope)
 	vip, tasks := []string{"10.10.0.2"}, []string{"10.10.0.3", "10.10.0.4"}
 	round := []string{"10.10.0.11", "10.10.0.12"}
@@ -325,18 +323,6 @@ func TestHostileNames(t *testing.T) {
 		name, _ := dns.ReverseAddr(ep.Addr.String())
 		if got := exchange(t, "udp", server, question(name, dns.TypePTR)); got.Rcode != dns.RcodeNameError {
 			t.Errorf("%q: got %v", ep.Name, got)
-		}
-	}
-}
-
-// The scope's own host entries are preferred. Upper and lower case do not matter.
-func TestExtraHosts(t *testing.T) {
-	scope := both
-	scope.Names = map[string][]netip.Addr{"My-Test": {addr("192.0.2.1")}, "outside.": {addr("192.0.2.2"), addr("2001:db8::2")}}
-	server := serve(t, New(Config{Store: world()}), scope)
-	for name, want := range map[string]string{"my-test": "192.0.2.1", "Outside": "192.0.2.2", "my-test.ngx_net": "10.10.0.2"} {
-		if got := addresses(exchange(t, "udp", server, question(name, dns.TypeA))); !slices.Equal(got, []string{want}) {
-			t.Errorf("%s: got %v, want %s", name, got, want)
 		}
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
@@ -38,7 +37,6 @@ const (
 type client struct {
 	s     *Server
 	scope Scope
-	names map[string][]netip.Addr // scope.Names in lower case
 	// aliases are scope.Aliases in lower case.
 	aliases map[string]string
 	own     netip.AddrPort // the served address, if the client is the host
@@ -94,16 +92,9 @@ func (s *Server) Serve(ctx context.Context, scope Scope, udp net.PacketConn, tcp
 }
 
 func (s *Server) client(scope Scope) *client {
-	c := &client{
-		s: s, scope: scope, inside: newInsideClient(scope.Inside),
-		names: make(map[string][]netip.Addr, len(scope.Names)), aliases: make(map[string]string, len(scope.Aliases)),
-	}
+	c := &client{s: s, scope: scope, inside: newInsideClient(scope.Inside), aliases: make(map[string]string, len(scope.Aliases))}
 	c.firstSearch = c.configuredSearch()
 	c.search = canonicalDomains(c.firstSearch)
-	for name, addrs := range scope.Names {
-		name = directory.CanonicalName(name)
-		c.names[name] = append(c.names[name], addrs...)
-	}
 	for alias, name := range scope.Aliases {
 		c.aliases[strings.ToLower(alias)] = strings.ToLower(name)
 	}

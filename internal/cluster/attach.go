@@ -229,9 +229,6 @@ func (a *attachments) detach(ctx context.Context, taskID string) error {
 	return nil
 }
 
-// Attachments returns the attachments of this node.
-func (a *attachments) Attachments() []model.Attachment { return a.list() }
-
 func (a *attachments) list() []model.Attachment {
 	a.table.Lock()
 	defer a.table.Unlock()

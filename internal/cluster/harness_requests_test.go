@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/internal/cluster/swarmkithooks"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -164,3 +165,6 @@ func (c *child) awaitPreVote() {
 		return uses
 	})
 }
+
+// Attachments returns the attachments of this node.
+func (a *attachments) Attachments() []model.Attachment { return a.list() }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"time"
@@ -25,27 +24,15 @@ type Host interface {
 	// Protocols returns the handlers that a manager's port serves beside SwarmKit, by their ALPN names. A handler owns its
 	// connection, from which nothing was read, and must not block.
 	Protocols() map[string]func(net.Conn)
-	// InvitationNames returns the names of the swarm's invitations.
-	InvitationNames() []string
 	// LeaseOwners returns the owners of leases, by the leases' IDs.
 	LeaseOwners([]model.Record, []model.Lease) map[string]*policy.Owner
 }
 
 // Admission has the checks for which a manager needs its own node, before it accepts a request.
 type Admission interface {
-	// PinImage gets an image without a digest, and returns the image that the service will use: one with a digest runs as
-	// a container, any other is a program of the nodes. notice is for the user. An error fails the request. The exception
-	// is ErrNoImage in a swarm with Docker nodes, because these may have the image.
-	PinImage(context.Context, spec.ImageRequest) (image, notice string, err error)
-	// CheckTask returns all reasons why this node cannot run a task of a service that only this node can run. The task has
-	// no ID, networks, ports and files.
-	CheckTask(*model.Task) error
-	// CheckPorts returns why this node cannot publish a service's ports.
-	CheckPorts([]directory.Port) error
+	spec.Host
 	// FallbackPorts returns this node's fallback ports, so that a manager can say which ones a request moves.
 	FallbackPorts() directory.FallbackMachine
-	// IsHostNetwork reports whether a name or ID is that of a network of this machine alone, such as one of driver bridge.
-	IsHostNetwork(target string) bool
 	// MayManage returns why a node cannot become a manager.
 	MayManage(nodeID string) error
 }

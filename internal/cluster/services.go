@@ -341,11 +341,7 @@ func (a *serviceAPI) withOwnPorts(ctx context.Context, ctl swarmapi.ControlClien
 
 // serviceSpec converts and checks the spec of a service.
 func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
-	m := spec.Manager{
-		NodeID: a.NodeID(), Node: a.nodeDescription(),
-		PinImage: a.host.PinImage, CheckPorts: a.host.CheckPorts, CheckTask: a.host.CheckTask, HostNetwork: a.host.IsHostNetwork,
-		Invitations: a.host.InvitationNames, Volumes: a.finder, ForTests: a.cfg.ForTests,
-	}
+	m := spec.Manager{Host: a.host, NodeID: a.NodeID(), Node: a.nodeDescription(), Volumes: a.finder, ForTests: a.cfg.ForTests}
 	s, warnings, err := m.Service(ctx, sw, req)
 	if err != nil {
 		return nil, nil, err

@@ -129,28 +129,22 @@ type option[T any] struct {
 
 // choice declares a label whose value is one of some words, in any case.
 func choice[T comparable](byDefault T, options []option[T], l Label) Typed[T] {
-	want := describe(&l, byDefault, options)
-	return typed(byDefault, l, func(text string) (T, error) {
-		if i := indexOf(options, normalize(text)); i >= 0 {
-			return options[i].value, nil
-		}
-		return byDefault, fmt.Errorf("label %s=%q: want %s", l.Key, text, want)
-	})
+	return oneOf(byDefault, options, l, normalize, "label %s=%q: want %s")
 }
 
 // exactChoice is like choice, but refuses other spellings, because nodes of 0.12 would not understand them.
 func exactChoice[T comparable](byDefault T, options []option[T], l Label) Typed[T] {
-	want := describe(&l, byDefault, options)
-	return typed(byDefault, l, func(text string) (T, error) {
-		if i := indexOf(options, text); i >= 0 {
-			return options[i].value, nil
-		}
-		return byDefault, fmt.Errorf("label %s=%s: want %s", l.Key, text, want)
-	})
+	return oneOf(byDefault, options, l, strings.Clone, "label %s=%s: want %s")
 }
 
-func indexOf[T any](options []option[T], word string) int {
-	return slices.IndexFunc(options, func(o option[T]) bool { return o.word == word })
+func oneOf[T comparable](byDefault T, options []option[T], l Label, wordOf func(string) string, refusal string) Typed[T] {
+	want := describe(&l, byDefault, options)
+	return typed(byDefault, l, func(text string) (T, error) {
+		if i := slices.IndexFunc(options, func(o option[T]) bool { return o.word == wordOf(text) }); i >= 0 {
+			return options[i].value, nil
+		}
+		return byDefault, fmt.Errorf(refusal, l.Key, text, want)
+	})
 }
 
 // describe fills in the manual's columns of a choice, and returns its words as an error lists them.

@@ -22,14 +22,11 @@ type Forward struct {
 	Log     *slog.Logger // nil discards
 	// Refused is called with the reason when a client is refused. It must not block.
 	Refused func(error)
-	// Splice is as in [Config].
-	Splice func(client, far net.Conn)
 	// Drops is as in [Config].
 	Drops *drops.Counters
 
-	once   sync.Once
-	splice func(client, far net.Conn)
-	conns  connections
+	once  sync.Once
+	conns connections
 }
 
 func (f *Forward) init() {
@@ -38,7 +35,6 @@ func (f *Forward) init() {
 		if f.Refused == nil {
 			f.Refused = func(error) {}
 		}
-		f.splice = spliceOr(f.Splice)
 		f.conns.init()
 	})
 }
@@ -66,7 +62,7 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 			return
 		}
 		defer cutWith(ctx, far)()
-		f.splice(c, far)
+		Splice(c, far)
 	})
 }
 

@@ -41,9 +41,6 @@ type Config struct {
 	Own     Dialer
 	Anybody bool
 	Log     *slog.Logger // nil discards
-	// Splice copies between a client and its destination, and closes both. nil: the fastest way for
-	// sockets of this system and for package netstack's connections.
-	Splice func(client, far net.Conn)
 	// PAC returns the names and subnets for the proxy auto-config file at [PACPath]. nil: there is
 	// none. Processes of this user get the file, and others with the query key=PACKey.
 	PAC    func(ctx context.Context) (PAC, error)
@@ -61,7 +58,6 @@ type Server struct {
 // New returns a server without listeners. Serve adds them.
 func New(cfg Config) *Server {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	cfg.Splice = spliceOr(cfg.Splice)
 	s := &Server{cfg: cfg}
 	s.conns.init()
 	return s
@@ -80,14 +76,13 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 // A client is the connection of one client.
 type client struct {
 	net.Conn
-	in     *bufio.Reader // read from this, not from Conn
-	splice func(client, far net.Conn)
+	in *bufio.Reader // read from this, not from Conn
 }
 
 // serve serves one client to its end.
 func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	_ = conn.SetDeadline(time.Now().Add(handshakeTimeout)) // a closed connection fails below
-	c := &client{Conn: conn, in: bufio.NewReader(conn), splice: s.cfg.Splice}
+	c := &client{Conn: conn, in: bufio.NewReader(conn)}
 	first, err := c.in.Peek(1)
 	if err != nil {
 		return
@@ -114,7 +109,7 @@ func (c *client) carry(answer []byte, far net.Conn) {
 			return
 		}
 	}
-	c.splice(c.Conn, far)
+	Splice(c.Conn, far)
 }
 
 // own returns the Dialer of a client without credentials, and nil if the client is

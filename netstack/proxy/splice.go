@@ -22,19 +22,6 @@ func Splice(a, b net.Conn) {
 	splice.Conns(a, b)
 }
 
-// spliceOr returns a caller's own function for [Splice], or Splice if that is nil. Such a function expects that
-// Close delivers the queued data.
-func spliceOr(own func(client, far net.Conn)) func(client, far net.Conn) {
-	if own == nil {
-		return Splice
-	}
-	return func(client, far net.Conn) {
-		splice.SetAbortive(client, false)
-		splice.SetAbortive(far, false)
-		own(client, far)
-	}
-}
-
 // cutWith makes a new connection to a server abortive, and cuts it if ctx ends before stop is called.
 func cutWith(ctx context.Context, far net.Conn) (stop func() bool) {
 	splice.SetAbortive(far, true)

@@ -143,7 +143,7 @@ func TestMovedFallbackPorts(t *testing.T) {
 		if tt.isRollback { // clients send the present spec
 			req.Current.PreviousSpec, req.Spec = &storedService(t, tt.request).Spec, serviceOf(tt.services[strings.LastIndex(tt.services, ",")+1:])
 		}
-		_, got, err := new(Manager).Service(t.Context(), sw, req)
+		_, got, err := fakeHost{}.manager().Service(t.Context(), sw, req)
 		ok := err == nil && len(got) == len(tt.want)
 		for i := 0; ok && i < len(got); i++ {
 			ok = strings.HasPrefix(got[i], tt.want[i])
@@ -159,7 +159,7 @@ func TestMovedFallbackPortsAreLimited(t *testing.T) {
 	for port := 8002; port <= 9000; port += 2 {
 		request += fmt.Sprint(" ", port)
 	}
-	_, got, err := new(Manager).Service(t.Context(), swarmOf(t, "1024", "shop 1-1000", directory.FallbackMachine{}), Request{Spec: serviceOf(request)})
+	_, got, err := fakeHost{}.manager().Service(t.Context(), swarmOf(t, "1024", "shop 1-1000", directory.FallbackMachine{}), Request{Spec: serviceOf(request)})
 	if err != nil || len(got) != directory.MaxFallbackWarnings+1 || !strings.HasPrefix(got[len(got)-1], "Not listed: 490 more") {
 		t.Errorf("%q, %v", got, err)
 	}

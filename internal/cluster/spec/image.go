@@ -35,7 +35,7 @@ type ImageRequest struct {
 // container when the service is scaled.
 func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
 	c := t.GetContainer()
-	if m.PinImage == nil || isPinned(c.Image) {
+	if isPinned(c.Image) {
 		return "", nil
 	}
 	req := ImageRequest{Image: c.Image, EncodedRegistryAuth: encodedAuth}

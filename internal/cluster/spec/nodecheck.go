@@ -14,7 +14,7 @@ import (
 // such as another number of replicas.
 func (m *Manager) checkNodes(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) error {
 	unchanged := current != nil && reflect.DeepEqual(current.Spec.Task, s.Task)
-	if m.CheckTask == nil || unchanged {
+	if unchanged {
 		return nil
 	}
 	nodes, err := sw.Nodes()

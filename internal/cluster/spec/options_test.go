@@ -99,6 +99,6 @@ func TestCheckedServiceOptions(t *testing.T) {
 // limits.
 func answers(spec *swarm.ServiceSpec) string {
 	ctl := &fakeControl{networks: []*swarmapi.Network{testNetwork("id", "n")}, nodes: []*swarmapi.Node{testNode("n1", "0")}}
-	_, warnings, err := new(Manager).Service(context.Background(), NewSwarm(context.Background(), ctl), Request{Spec: *spec})
+	_, warnings, err := fakeHost{}.manager().Service(context.Background(), NewSwarm(context.Background(), ctl), Request{Spec: *spec})
 	return fmt.Sprint(err, warnings)
 }

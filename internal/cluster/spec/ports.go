@@ -47,7 +47,7 @@ func (m *Manager) checkPublished(sw *Swarm, e *swarmapi.EndpointSpec) error {
 			ingress = append(ingress, portFromAPI(p))
 		}
 	}
-	if m.CheckPorts == nil || len(ingress) == 0 {
+	if len(ingress) == 0 {
 		return nil
 	}
 	if err := m.CheckPorts(ingress); err != nil {

@@ -36,7 +36,7 @@ func labelled(labels ...string) swarm.ServiceSpec {
 
 func submit(t *testing.T, ctl *fakeControl, req Request) (*swarmapi.ServiceSpec, string, error) {
 	t.Helper()
-	m := Manager{Invitations: func() []string { return []string{"dba"} }}
+	m := fakeHost{invitations: []string{"dba"}}.manager()
 	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)
 	return s, strings.Join(warnings, "\n"), err
 }

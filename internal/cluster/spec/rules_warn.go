@@ -80,14 +80,14 @@ func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []stri
 	if len(own.Rules()) == 0 {
 		return nil
 	}
-	if services, err := sw.Services(); err == nil && m.Invitations != nil {
+	if services, err := sw.Services(); err == nil {
 		state := policy.State{Services: map[string]*policy.Service{"": own}}
 		for _, other := range services {
 			if other.Spec.Task.GetContainer() != nil {
 				state.Services[other.ID] = policyOf(&other.Spec)
 			}
 		}
-		warnings = policy.New(state).Warnings(own, m.Invitations())
+		warnings = policy.New(state).Warnings(own, m.InvitationNames())
 	}
 	return append(warnings, warnUnenforced(sw, own)...)
 }

@@ -21,18 +21,30 @@ import (
 	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
-// A Manager checks services. It has what the checks need to know of the manager's own
-// node. Each function may be nil; cluster.Config describes them.
+// A Host is the node of the manager that checks a service.
+type Host interface {
+	// PinImage gets an image without a digest, and returns the image that the service will use: one with a digest runs as
+	// a container, any other is a program of the nodes. notice is for the user. An error fails the request. The exception
+	// is ErrNoImage in a swarm with Docker nodes, because these may have the image.
+	PinImage(context.Context, ImageRequest) (image, notice string, err error)
+	// CheckTask returns all reasons why this node cannot run a task of a service that only this node can run. The task has
+	// no ID, networks, ports and files.
+	CheckTask(*model.Task) error
+	// CheckPorts returns why this node cannot publish a service's ports.
+	CheckPorts([]directory.Port) error
+	// IsHostNetwork reports whether a name or ID is that of a network of this machine alone, such as one of driver bridge.
+	IsHostNetwork(target string) bool
+	// InvitationNames returns the names of the swarm's invitations.
+	InvitationNames() []string
+}
+
+// A Manager checks services.
 type Manager struct {
+	Host
 	NodeID string
 	Node   *swarmapi.NodeDescription // for templates
-
-	PinImage    func(context.Context, ImageRequest) (image, notice string, err error)
-	CheckPorts  func([]directory.Port) error
-	CheckTask   func(*model.Task) error
-	HostNetwork func(target string) bool
-	Invitations func() []string
-	Volumes     model.VolumeFinder
+	// Volumes may be nil: then volumes are not checked.
+	Volumes model.VolumeFinder
 	// ForTests says that the swarm is that of "ovnd test".
 	ForTests bool
 }
@@ -253,7 +265,7 @@ func (m *Manager) resolveNetworks(nets []*swarmapi.Network, wanted []swarm.Netwo
 	var p problems
 	for i := range out {
 		n, err := serviceNetwork(nets, out[i].Target)
-		if cerrdefs.IsNotFound(err) && m.HostNetwork != nil && m.HostNetwork(out[i].Target) {
+		if cerrdefs.IsNotFound(err) && m.IsHostNetwork(out[i].Target) {
 			err = swarmScopeOnly(out[i].Target)
 		}
 		if err != nil {

@@ -75,7 +75,7 @@ func TestOneViewOfTheSwarm(t *testing.T) {
 	req.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
 	req.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{Pids: 5}}
 	checked := 0
-	m := Manager{NodeID: "n1", CheckTask: func(*model.Task) error { checked++; return nil }}
+	m := Manager{NodeID: "n1", Host: fakeHost{checkTask: func(*model.Task) error { checked++; return nil }}}
 	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)
 	if err != nil || s.Task.Networks[0].Target != "id" || len(warnings) != 2 || checked != 1 {
 		t.Fatalf("%v: warnings %q, %d checks of the task, error %v", s, warnings, checked, err)
@@ -99,7 +99,7 @@ func TestFallbackPortOfRequest(t *testing.T) {
 		"given up":           {[]*swarmapi.Service{at8080}, Request{Spec: publishing(80), Current: at8080}, "at port 8080"},
 	} {
 		ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "1024")}, services: tt.services}
-		_, warnings, err := new(Manager).Service(t.Context(), NewSwarm(t.Context(), ctl), tt.req)
+		_, warnings, err := fakeHost{}.manager().Service(t.Context(), NewSwarm(t.Context(), ctl), tt.req)
 		if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], tt.want) {
 			t.Errorf("%s: %q, %v, want %q", name, warnings, err, tt.want)
 		}
@@ -113,7 +113,7 @@ func TestFallbackPortInHostMode(t *testing.T) {
 		s.EndpointSpec.Ports[0].PublishMode = mode
 		s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==n1"}}
 		ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "80"), testNode("n2", "1024")}}
-		if _, warnings, err := new(Manager).Service(t.Context(), NewSwarm(t.Context(), ctl), Request{Spec: s}); err != nil || len(warnings) != want {
+		if _, warnings, err := (fakeHost{}).manager().Service(t.Context(), NewSwarm(t.Context(), ctl), Request{Spec: s}); err != nil || len(warnings) != want {
 			t.Errorf("%s: %q, %v, want %d warnings", mode, warnings, err, want)
 		}
 	}
@@ -121,12 +121,12 @@ func TestFallbackPortInHostMode(t *testing.T) {
 
 // A name that the manager does not know is refused, unless the manager's programs do not matter.
 func TestUnknownName(t *testing.T) {
-	m := Manager{NodeID: "manager", PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
+	m := Manager{NodeID: "manager", Host: fakeHost{pinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
 		if !r.AllowUnknown {
 			return "", "", ErrNoImage
 		}
 		return r.Image, "", nil
-	}}
+	}}}
 	constrain := func(c string) func(*swarm.TaskSpec, *fakeControl) {
 		return func(t *swarm.TaskSpec, _ *fakeControl) { t.Placement = &swarm.Placement{Constraints: []string{c}} }
 	}
@@ -151,7 +151,7 @@ func TestUnknownName(t *testing.T) {
 
 // Docker's nodes may have an image whose registry does not answer. ovnd's nodes must not run a program in its place.
 func TestOnlyImageWithDockerNodes(t *testing.T) {
-	m := Manager{PinImage: func(context.Context, ImageRequest) (string, string, error) { return "", "", ErrOnlyImage }}
+	m := fakeHost{pinImage: func(context.Context, ImageRequest) (string, string, error) { return "", "", ErrOnlyImage }}.manager()
 	docker := testNode("docker", "0")
 	delete(docker.Description.Engine.Labels, LabelOvnd)
 	ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "0"), docker}}

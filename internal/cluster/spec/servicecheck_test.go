@@ -31,7 +31,7 @@ func containerService(edit func(*swarmapi.ServiceSpec, *swarmapi.ContainerSpec))
 
 // check returns a manager's objections to a new service in an empty swarm.
 func check(s *swarmapi.ServiceSpec) error {
-	_, err := new(Manager).check(NewSwarm(context.Background(), &fakeControl{}), s, Request{})
+	_, err := fakeHost{}.manager().check(NewSwarm(context.Background(), &fakeControl{}), s, Request{})
 	return err
 }
 
@@ -227,12 +227,12 @@ func TestWarnLimits(t *testing.T) {
 // Only new images are pinned to a digest.
 func TestPinImage(t *testing.T) {
 	digest := "@sha256:" + zeros(64)
-	a := &Manager{PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
+	a := &Manager{Host: fakeHost{pinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
 		if r.Image == "private" && r.EncodedRegistryAuth != "me" {
 			return "", "", errors.New("denied")
 		}
 		return r.Image + digest, "was " + r.Current, nil
-	}}
+	}}}
 	pin := func(c *swarmapi.ContainerSpec, current *swarmapi.Service, auth string) (string, error) {
 		task := &swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: c}}
 		return a.pinImage(t.Context(), NewSwarm(t.Context(), &fakeControl{}), task, current, auth)

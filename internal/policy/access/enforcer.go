@@ -69,7 +69,6 @@ type Enforcer struct {
 	sw       Switch
 	networks *directory.Store
 	file     string // empty: the policy is not saved
-	log      *slog.Logger
 	started  time.Time
 	view     atomic.Pointer[view]
 	outdated chan struct{} // has an element if view lacks changes of state
@@ -127,7 +126,7 @@ func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Lo
 	hasFile := err != nil || state.Reset
 	e := &Enforcer{
 		Changed: func() {},
-		sw:      sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
+		sw:      sw, networks: networks, file: file, outdated: make(chan struct{}, 1), news: make(chan struct{}),
 		started: time.Now(), state: state, saved: hasFile, ports: make(map[portAddr]*port),
 	}
 	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil, replaced: make(chan struct{})})

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -46,7 +45,6 @@ const (
 // them as networks without peers. Their gateways lead to the gateway bridge, and so to other
 // machines.
 type LocalNetworks struct {
-	log    *slog.Logger
 	store  *directory.Store
 	events *model.EventLog
 	file   string
@@ -71,8 +69,8 @@ type localNetwork struct {
 func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 
 // openLocalNetworks loads the node's networks, and creates the predefined ones.
-func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() (others, routes []netip.Prefix)) (*LocalNetworks, error) {
-	l := &LocalNetworks{log: log, store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
+func openLocalNetworks(store *directory.Store, events *model.EventLog, file string, taken func() (others, routes []netip.Prefix)) (*LocalNetworks, error) {
+	l := &LocalNetworks{store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
 	saved, err := statedir.LoadOrSetAside[[]network.Network](file)
 	if err != nil {
 		return nil, fmt.Errorf("this node's own networks: %w", err)

@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"log/slog"
 	"net/netip"
 	"path/filepath"
 	"strconv"
@@ -18,7 +17,7 @@ import (
 func TestLocalNetworks(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "networks.json")
 	open := func() *LocalNetworks {
-		l, err := openLocalNetworks(slog.New(slog.DiscardHandler), directory.NewStore(), model.NewEventLog(), file, func() (_, _ []netip.Prefix) {
+		l, err := openLocalNetworks(directory.NewStore(), model.NewEventLog(), file, func() (_, _ []netip.Prefix) {
 			return nil, []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")}
 		})
 		if err != nil {
@@ -66,7 +65,7 @@ func TestLocalNetworks(t *testing.T) {
 // TestLocalNetworkIPv6 assigns containers IPv4 and IPv6 addresses.
 func TestLocalNetworkIPv6(t *testing.T) {
 	store := directory.NewStore()
-	l, err := openLocalNetworks(slog.New(slog.DiscardHandler), store, model.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() (_, _ []netip.Prefix) { return nil, nil })
+	l, err := openLocalNetworks(store, model.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() (_, _ []netip.Prefix) { return nil, nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,8 +137,8 @@ func TestRefusedLocalNetworks(t *testing.T) {
 	}
 	_, found := l.Find("unsaved")
 	prints(t, "networks", "[bridge host none own] false false", names, found, l.isGateway(ip("10.1.0.1")))
-	wantError(t, errorOf(openLocalNetworks(l.log, l.store, l.events, l.file, l.taken)), "this node's own networks")
-	wantError(t, errorOf(openLocalNetworks(l.log, l.store, l.events, l.file+".new", l.taken)), "fully subnetted")
+	wantError(t, errorOf(openLocalNetworks(l.store, l.events, l.file, l.taken)), "this node's own networks")
+	wantError(t, errorOf(openLocalNetworks(l.store, l.events, l.file+".new", l.taken)), "fully subnetted")
 	for i := len(l.byID); i < maxLocalNetworks; i++ {
 		l.byID[strconv.Itoa(i)] = new(localNetwork)
 	}
@@ -176,7 +175,7 @@ func TestEventsOfLocalNetwork(t *testing.T) {
 func TestSavedNetworkWithInvalidMTU(t *testing.T) {
 	l := newNode(t, "a").o.Local
 	check(t, jsonfile.Save(l.file, []network.Network{{ID: "n", Options: map[string]string{optionMTU: "big"}}}))
-	l = must(openLocalNetworks(l.log, l.store, l.events, l.file, l.taken))
+	l = must(openLocalNetworks(l.store, l.events, l.file, l.taken))
 	wantError(t, errorOf(l.Acquire("n", "box")), "want 68 to 65535")
 	wantError(t, errorOf(l.restore("n", "box", nil)), "want 68 to 65535")
 }

@@ -120,7 +120,7 @@ func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay
 		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search, Options: o.HostConf.Options,
 		LocalDomain: o.HostConf.LocalDomain, Hosts: resolver.NewHostsFile("/etc/hosts", o.log), Log: o.log,
 	})
-	o.Local, err = openLocalNetworks(o.log, o.Store, events, statedir.LocalNetworks.In(stateDir), o.takenSubnets)
+	o.Local, err = openLocalNetworks(o.Store, events, statedir.LocalNetworks.In(stateDir), o.takenSubnets)
 	return o, err
 }
 

@@ -32,9 +32,6 @@ type Config struct {
 	// no namespaces: the demo then leaves out the steps that need them.
 	TUN  string
 	Bare bool
-	// Dir is the parent of the directory with the nodes' state; empty: the system's directory
-	// for temporary files.
-	Dir string
 }
 
 // errInterrupted is returned if the demo's context ends.
@@ -80,7 +77,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 
 // newWalk chooses addresses, a port and a directory.
 func newWalk(cfg Config) (*walk, error) {
-	swarm, err := localswarm.New(localswarm.Config{Self: cfg.Self, Prefix: "ovnd-demo-", Parent: cfg.Dir})
+	swarm, err := localswarm.New(localswarm.Config{Self: cfg.Self, Prefix: "ovnd-demo-"})
 	if err != nil {
 		return nil, fmt.Errorf("demo: %w", err)
 	}
