@@ -44,6 +44,9 @@
 //	a route of the API        node/api.go, internal/apiserver, api/types, api/client
 //	a step of a node's start  node/steps.go, node/run.go
 //	a state of a task         node/internal/workload/state.go
+//	a step of a build         internal/build
+//	a volume's node or move   internal/cluster/volumes
+//	a path through NAT        internal/nattraversal
 //	a file of the state       internal/disk/statedir/layout.go
 //
 // docs/contributing/architecture.md follows a packet, a connection and a container through the code.

@@ -100,7 +100,7 @@ func TestLinks(t *testing.T) {
 
 // If this fails, leave out what a user does not need. Do not make the sentences denser.
 func TestLength(t *testing.T) {
-	const limit = 81_300
+	const limit = 81_200
 	words := 0
 	for _, file := range manual(t) {
 		data, err := os.ReadFile(file)

@@ -89,13 +89,6 @@ func (c *Client) Status(ctx context.Context) (types.Status, error) {
 	return report[types.Status](ctx, c, http.MethodGet, "/ovnd/status", nil)
 }
 
-// NetworkVerbose lists a network's endpoints on all nodes. The network is
-// given by name, ID, or the beginning of its ID, and must have an endpoint on
-// this node.
-func (c *Client) NetworkVerbose(ctx context.Context, network string) (types.NetworkVerbose, error) {
-	return report[types.NetworkVerbose](ctx, c, http.MethodGet, "/ovnd/networks/"+url.PathEscape(network)+"/verbose", nil)
-}
-
 // Down stops the node. It returns when the node has begun to stop; the stop is complete
 // when the process in the response has ended.
 func (c *Client) Down(ctx context.Context) (types.DownResponse, error) {

@@ -82,55 +82,6 @@ type DownResponse struct {
 	DrainDelay int64 `json:"DrainDelay,omitempty"`
 }
 
-// NetworkVerbose is the answer to GET /ovnd/networks/{id}/verbose: all endpoints of
-// a network in the cluster, as this node knows them.
-type NetworkVerbose struct {
-	ID   string `json:"Id"`
-	Name string `json:"Name"`
-	// Version of the directory's snapshot. It grows with each change, and differs
-	// between nodes.
-	Version uint64 `json:"Version"`
-	// VNI is the VXLAN network identifier, 24 bits.
-	VNI uint32 `json:"VNI"`
-	// MTU is the MTU inside the network in bytes.
-	MTU int `json:"MTU"`
-	// Endpoints, ordered by address.
-	Endpoints []Endpoint `json:"Endpoints"`
-	// Peers are the VTEPs on this network including the node's own, ordered by
-	// address.
-	Peers []Peer `json:"Peers"`
-	// StaticVTEPs are the external VTEPs in the network's options.
-	StaticVTEPs []StaticVTEP `json:"StaticVTEPs,omitempty"`
-	// Sealing is the state of encryption; nil for plain networks.
-	Sealing *NetworkSealing `json:"Sealing,omitempty"`
-}
-
-// Endpoint is an address on a network and its location.
-type Endpoint struct {
-	EndpointID string `json:"EndpointID"`
-	// Name of the sandbox or task; "<network>-endpoint" for a load balancer.
-	Name       string     `json:"Name"`
-	SandboxID  string     `json:"SandboxID,omitempty"`
-	Address    netip.Addr `json:"Address"`
-	MacAddress string     `json:"MacAddress"`
-	// Kind is "task" or "load-balancer".
-	Kind string `json:"Kind"`
-	// NodeName is the gossip name of the endpoint's node, as in [Peer.Name]; empty
-	// if only the node's address is known.
-	NodeName string     `json:"NodeName"`
-	VTEP     netip.Addr `json:"VTEP"`
-	// Local is true if the endpoint is on the node that answered.
-	Local       bool       `json:"Local"`
-	ServiceID   string     `json:"ServiceID,omitempty"`
-	ServiceName string     `json:"ServiceName,omitempty"`
-	VirtualIP   netip.Addr `json:"VirtualIP,omitzero"`
-	// Aliases are names of the service, TaskAliases names of this endpoint only.
-	Aliases     []string `json:"Aliases,omitempty"`
-	TaskAliases []string `json:"TaskAliases,omitempty"`
-	// Disabled is true if the endpoint is draining: it gets no new connections.
-	Disabled bool `json:"Disabled,omitempty"`
-}
-
 // Peer is a VTEP and its node.
 type Peer struct {
 	Name string     `json:"Name"`
@@ -139,15 +90,4 @@ type Peer struct {
 	Hostname string `json:"Hostname,omitempty"`
 	// Packets is [PacketsSealed] or [PacketsClear], in verbose answers. It is empty for this node.
 	Packets string `json:"Packets,omitempty"`
-}
-
-// StaticVTEP is a VTEP outside the swarm. Either the addresses behind it are
-// learned from its frames, or it has one fixed address.
-type StaticVTEP struct {
-	Name       string     `json:"Name"`
-	IP         netip.Addr `json:"IP"`
-	Port       uint16     `json:"Port,omitempty"` // 0: the swarm's data port
-	Learn      bool       `json:"Learn"`
-	Address    netip.Addr `json:"Address,omitzero"`
-	MacAddress string     `json:"MacAddress,omitempty"`
 }

@@ -93,7 +93,6 @@ func TestErrors(t *testing.T) {
 		{"node in use", "DELETE", "/nodes/" + workerID, "", "", 400, "is not down and can't be removed"},
 		{"attach nothing", "POST", "/ovnd/attach", jsonType, `{}`, 400, "no network given"},
 		{"attach address", "POST", "/ovnd/attach", jsonType, `{"Networks":[{"Target":"x","IP":"10.0.0"}]}`, 400, "invalid JSON"},
-		{"verbose of none here", "GET", "/ovnd/networks/spare/verbose", "", "", 404, "network spare has no endpoint on this node"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

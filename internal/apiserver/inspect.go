@@ -171,32 +171,6 @@ func servicePorts(s *directory.Service) []string {
 	return list
 }
 
-// verboseNetwork returns a snapshot in the format of ovnd's own API.
-func verboseNetwork(snap *directory.Snapshot, self string) types.NetworkVerbose {
-	out := types.NetworkVerbose{
-		ID: snap.ID, Name: snap.Name, Version: snap.Version, VNI: uint32(snap.VNI), MTU: snap.MTU,
-		Endpoints: make([]types.Endpoint, 0, snap.Endpoints.Len()),
-		Peers:     peers(snap),
-	}
-	for _, ep := range byAddress(snap) {
-		out.Endpoints = append(out.Endpoints, types.Endpoint{
-			EndpointID: ep.ID, Name: endpointName(snap, ep), SandboxID: ep.SandboxID,
-			Address: ep.Addr, MacAddress: ep.MAC.String(), Kind: ep.Kind.String(),
-			NodeName: ep.NodeID, VTEP: ep.VTEP, Local: ep.NodeID == self,
-			ServiceID: ep.ServiceID, ServiceName: ep.ServiceName, VirtualIP: ep.VIP,
-			Aliases: ep.Aliases, TaskAliases: ep.TaskAliases, Disabled: ep.Disabled,
-		})
-	}
-	for _, v := range snap.StaticVTEPs {
-		s := types.StaticVTEP{Name: v.Name, IP: v.VTEP, Port: v.Port, Learn: v.Learn}
-		if !v.Learn {
-			s.Address, s.MacAddress = v.Addr, v.MAC.String()
-		}
-		out.StaticVTEPs = append(out.StaticVTEPs, s)
-	}
-	return out
-}
-
 // hasEndpoints reports whether this node has sandboxes on the network.
 func hasEndpoints(snap *directory.Snapshot, self string) bool {
 	if snap == nil {

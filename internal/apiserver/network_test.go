@@ -110,12 +110,7 @@ func TestInspectSealing(t *testing.T) {
 			t.Errorf("verbose %v: %+v", verbose, fields.Sealing)
 		}
 	}
-	_, _, body := request(t, s.httpClient(t), "GET", "/ovnd/networks/"+usedID+"/verbose", "", "")
-	var own types.NetworkVerbose
-	if err := json.Unmarshal([]byte(body), &own); err != nil || !reflect.DeepEqual(own.Sealing, &want) {
-		t.Errorf("own form: %+v, %v", own.Sealing, err)
-	}
-	_, _, body = request(t, s.httpClient(t), "GET", "/v1.50/networks/spare?verbose=true", "", "")
+	_, _, body := request(t, s.httpClient(t), "GET", "/v1.50/networks/spare?verbose=true", "", "")
 	if strings.Contains(body, "Sealing") {
 		t.Errorf("a plain network: %s", body)
 	}

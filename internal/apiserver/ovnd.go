@@ -36,20 +36,18 @@ const maxHostname = 64
 
 // ovndAPI serves /ovnd.
 type ovndAPI struct {
-	backend  OvndBackend
-	networks *networkAPI
+	backend OvndBackend
 }
 
 // OvndRoutes serves the calls about the node's life cycle and its sandboxes.
 func (s *Server) OvndRoutes(backend OvndBackend) []router.Route {
-	a := &ovndAPI{backend: backend, networks: &networkAPI{backend: s.networks}}
+	a := &ovndAPI{backend: backend}
 	anyRequest := func(types.UnlistedRequest) error { return nil }
 	return []router.Route{
 		router.NewPostRoute("/ovnd/attach", a.attach),
 		router.NewPostRoute("/ovnd/release", a.release),
 		apicore.StatusRoute(backend.Status),
 		apicore.DownRoute(backend.Down, backend.DrainDelay),
-		router.NewGetRoute("/ovnd/networks/{id:.+}/verbose", a.verbose),
 		router.NewPostRoute("/ovnd/unlisted", apicore.Session(s.streams, anyRequest, a.openUnlisted)),
 		router.NewPostRoute("/ovnd/ipv6", a.setIPv6),
 	}
@@ -133,21 +131,6 @@ func checkAttachNetwork(n types.AttachNetwork) error {
 		}
 	}
 	return nil
-}
-
-func (a *ovndAPI) verbose(ctx context.Context, w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
-	n, err := a.networks.find(ctx, vars["id"])
-	if err != nil {
-		return err
-	}
-	snap, self := a.networks.backend.Snapshot(n.ID)
-	if snap == nil {
-		return cerrdefs.ErrNotFound.WithMessage("network " + n.Name + " has no endpoint on this node: run this command on a node that has one")
-	}
-	out := verboseNetwork(snap, self)
-	out.Sealing = a.networks.backend.Sealing(n.ID)
-	addPackets(a.networks.backend, n.ID, out.Peers)
-	return httputils.WriteJSON(w, http.StatusOK, out)
 }
 
 func (a *ovndAPI) openUnlisted(_ context.Context, req types.UnlistedRequest) (struct{}, apicore.ProxySession, error) {

@@ -151,35 +151,6 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-func TestNetworkVerbose(t *testing.T) {
-	c := serve(t, newFakeNode()).ovndClient(t)
-	got, err := c.NetworkVerbose(t.Context(), "plain_net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got.ID != usedID || got.Version != 7 || got.VNI != 4097 || got.MTU != 1450 || len(got.Endpoints) != 3 || len(got.Peers) != 2 {
-		t.Fatalf("got %+v", got)
-	}
-	here, there := netip.MustParseAddr("192.0.2.11"), netip.MustParseAddr("192.0.2.12")
-	want := []types.Endpoint{
-		{Address: netip.MustParseAddr("10.20.0.5"), Name: "my-test.1.js3kw89zbb09plu86jn1xnsy6", Kind: "task", Local: true, VTEP: here, NodeName: selfName},
-		{Address: netip.MustParseAddr("10.20.0.6"), Name: "my-test.2.rbmhtcqabx5tfiyux21qtd6g8", Kind: "task", VTEP: there, NodeName: "7b56a7c4484e"},
-		{Address: netip.MustParseAddr("10.20.0.10"), Name: "plain_net-endpoint", Kind: "load-balancer", Local: true, VTEP: here, NodeName: selfName},
-	}
-	for i, ep := range got.Endpoints {
-		brief := types.Endpoint{Address: ep.Address, Name: ep.Name, Kind: ep.Kind, Local: ep.Local, VTEP: ep.VTEP, NodeName: ep.NodeName}
-		if !reflect.DeepEqual(brief, want[i]) {
-			t.Errorf("endpoint %d: %+v, want %+v", i, brief, want[i])
-		}
-	}
-	if v := got.StaticVTEPs; len(v) != 1 || v[0].MacAddress != "02:42:0a:14:00:c8" || v[0].Learn {
-		t.Errorf("static VTEPs %+v", v)
-	}
-	if _, err := c.NetworkVerbose(t.Context(), "a/b"); !cerrdefs.IsNotFound(err) || !strings.Contains(err.Error(), "network a/b not found") {
-		t.Errorf("missing network: %v, want class not found", err)
-	}
-}
-
 // TestDown: the response arrives although the call stops the node.
 func TestDown(t *testing.T) {
 	f := newFakeNode()
