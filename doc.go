@@ -24,7 +24,7 @@
 //	control plane  discovery, internal/cluster, internal/build, internal/policy/access, internal/guest/endpoint, internal/apiserver/apicore, internal/proc/limits
 //	tasks          internal/sandbox, internal/image, internal/netplugin
 //	packets        dataplane, netstack, crypto, internal/nattraversal, internal/policy/allowlist
-//	model          api/types, docs, internal/model, internal/label, internal/policy, internal/flow/flowlog
+//	model          api/types, docs, internal/model, internal/model/directory, internal/label, internal/policy, internal/flow/flowlog
 //	network        encap, dataplane/drops, internal/lab, internal/flow, internal/tcp, internal/udp, internal/packet
 //	machine        packaging, internal/host, internal/disk, internal/proc
 //	helpers        internal/backoff, internal/wakeup, internal/text, internal/unexported, internal/testutil

@@ -14,8 +14,9 @@ import (
 
 // countContainers counts the containers and the bytes that they have written.
 func (a usageAPI) countContainers(verbose bool) (*container.DiskUsage, *[]container.Summary) {
-	usage, list := &container.DiskUsage{}, []container.Summary{}
-	for _, c := range a.containers.Containers() {
+	all := a.containers.Containers()
+	usage, list := &container.DiskUsage{}, make([]container.Summary, 0, len(all))
+	for _, c := range all {
 		s := summary(c, time.Now())
 		if c.Sizes != nil {
 			s.SizeRw, s.SizeRootFs = c.Sizes()

@@ -68,12 +68,12 @@ func (db *DB) ownPackets(id string, count int) (packets [][]byte) {
 		return nil
 	}
 	for left := min(count, n.tableBroadcasts.NumQueued()); left > 0 && len(packets) < maxDirectPackets; {
-		msgs := [][]byte{encodeNetworkEvent(db.self, id, n.network)}
-		entries := n.tableBroadcasts.GetBroadcasts(compoundOverhead, db.cfg.NetworkDB.PacketBufferSize-compoundSize(msgs))
+		joined := [][]byte{encodeNetworkEvent(db.self, id, n.network)}
+		entries := n.tableBroadcasts.GetBroadcasts(compoundOverhead, db.cfg.NetworkDB.PacketBufferSize-compoundSize(joined))
 		if len(entries) == 0 {
 			break
 		}
-		packets = append(packets, encodeCompound(append(msgs, entries...)))
+		packets = append(packets, encodeCompound(slices.Concat(joined, entries)))
 		left -= len(entries)
 	}
 	return packets

@@ -60,7 +60,7 @@ func RaftNode(m *manager.Manager) *raft.Node {
 // A ballot mirrors the taskBallot of SwarmKit's allocator.
 type ballot struct {
 	sync.Mutex
-	voters []string            //nolint:unused // SwarmKit reads it
+	voters []string            // only SwarmKit reads it
 	votes  map[string][]string // by task ID
 }
 
