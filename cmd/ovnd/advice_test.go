@@ -71,6 +71,7 @@ var audiences = map[string]string{
 	"internal/guest/endpoint/sessions": "proxy, expose, up",
 	"internal/guest":                   "invite create, expose, network create, service create",
 	"internal/model":                   services + ", run",
+	"internal/label":                   services + ", run",
 	"dataplane/lan":                    containers + ", " + services + ", network create",
 	"internal/guest/sidecar":           "up",
 	"netstack/proxy":                   "forward",

@@ -47,11 +47,13 @@ func declare(l Label) *Label {
 	return &l
 }
 
-// CheckValues returns an error that names each of an object's labels whose value is invalid. It does not check lists.
-func CheckValues(place Place, labels map[string]string) error {
+// CheckValues returns an error that names each of an object's labels whose value is invalid. It does not check lists,
+// and passes the values in excused, which may be nil.
+func CheckValues(place Place, labels, excused map[string]string) error {
 	var errs []error
 	for _, l := range table {
-		if l.check != nil && slices.Contains(l.Places, place) {
+		isExcused := l.IsSet(excused) && excused[l.Key] == labels[l.Key]
+		if l.check != nil && slices.Contains(l.Places, place) && !isExcused {
 			errs = append(errs, l.check(labels))
 		}
 	}

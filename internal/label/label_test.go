@@ -19,17 +19,17 @@ func expect[T comparable](t *testing.T, l Typed[T], byDefault T, valid map[strin
 	}
 	for text, want := range valid {
 		labels := map[string]string{l.Key: text}
-		if got, err := l.Parse(nil, labels, map[string]string{l.Key: "a later set"}); got != want || err != nil || CheckValues(OnService, labels) != nil {
+		if got, err := l.Parse(nil, labels, map[string]string{l.Key: "a later set"}); got != want || err != nil || CheckValues(OnService, labels, nil) != nil {
 			t.Errorf("%s=%q: %v, %v, want %v", l, text, got, err, want)
 		}
 	}
 	for _, text := range invalid {
 		labels := map[string]string{l.Key: text}
-		err := fmt.Sprint(CheckValues(OnService, labels))
+		err := fmt.Sprint(CheckValues(OnService, labels, nil))
 		if got := l.Of(labels); got != byDefault || !strings.HasPrefix(err, "label "+l.Key+"=") || !strings.HasSuffix(err, advice) {
 			t.Errorf("%s=%q: %v, %s, want the default and %q", l, text, got, err, advice)
 		}
-		if err := CheckValues(OnNetwork, labels); err != nil {
+		if err := CheckValues(OnNetwork, labels, nil); err != nil {
 			t.Errorf("%s=%q is checked where it has no effect: %v", l, text, err)
 		}
 	}

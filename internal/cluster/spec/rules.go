@@ -124,6 +124,17 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	return p.err()
 }
 
+// checkLabelValues refuses invalid values of ovnd's labels. A value that a service has already passes, so the service
+// can still be scaled and updated. current is nil for a new service.
+func checkLabelValues(s *swarmapi.ServiceSpec, current *swarmapi.Service) error {
+	before := &cmp.Or(current, new(swarmapi.Service)).Spec
+	tasksBefore := cmp.Or(before.Task.GetContainer(), new(swarmapi.ContainerSpec))
+	var p problems
+	p.add(errdefs.InvalidParameter(label.CheckValues(label.OnService, s.Annotations.Labels, before.Annotations.Labels)))
+	p.add(errdefs.InvalidParameter(label.CheckValues(label.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
+	return p.err()
+}
+
 // checkSlips refuses labels that ovnd does not know, and rules that may be meant to close a published port but do not.
 // A slip that a service has already passes, so the service can still be scaled and updated. But a deploy's file must
 // have none. sent are the labels of the request, and s also has those that a deploy keeps.

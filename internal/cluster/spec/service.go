@@ -142,6 +142,7 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	}
 	constrain(&s, req.Current)
 	var p problems
+	p.add(checkLabelValues(&s, req.Current))
 	p.add(checkRules(&s, nets))
 	p.add(checkEgress(&s, nets))
 	p.add(checkHostIPs(&s))

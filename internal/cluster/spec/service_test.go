@@ -164,3 +164,26 @@ func TestOnlyImageWithDockerNodes(t *testing.T) {
 		}
 	}
 }
+
+// Invalid values are refused also for Docker's nodes, but not if the service has them already, as 0.12 may have allowed.
+func TestLabelValues(t *testing.T) {
+	request := func(volumes string) Request {
+		task := swarm.TaskSpec{
+			ContainerSpec: &swarm.ContainerSpec{Image: "web", Labels: map[string]string{"ovnd.volumes": volumes}},
+			Placement:     &swarm.Placement{Constraints: []string{"engine.labels.ovnd!=true"}},
+		}
+		return Request{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, TaskTemplate: task}}
+	}
+	m, sw := fakeHost{}.manager(), NewSwarm(t.Context(), &fakeControl{})
+	stored, err := m.convert(sw, request("Pin"))
+	if err == nil || !strings.Contains(err.Error(), "want pin or any") {
+		t.Fatalf("a new service: %v", err)
+	}
+	for volumes, passes := range map[string]bool{"Pin": true, "pin": true, "Any": false} {
+		req := request(volumes)
+		req.Current = &swarmapi.Service{Spec: *stored}
+		if _, err := m.convert(sw, req); (err == nil) != passes {
+			t.Errorf("an update to %s: %v", volumes, err)
+		}
+	}
+}

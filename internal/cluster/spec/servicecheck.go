@@ -14,7 +14,6 @@ import (
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"github.com/moby/swarmkit/v2/template"
 
-	"github.com/ovnd/ovnd/internal/label"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -40,7 +39,6 @@ const (
 func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	var p problems
 	p.add(checkEndpointSpec(s.Endpoint))
-	p.add(label.CheckValues(label.OnService, s.Annotations.Labels))
 	if s.Task.Placement != nil {
 		for _, c := range s.Task.Placement.Constraints {
 			p.add(checkConstraint(c))
@@ -63,7 +61,6 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 		if d, err := gogotypes.DurationFromProto(c.StopGracePeriod); err == nil && d < 0 {
 			p.addf("--stop-grace-period %v: it must not be negative", d)
 		}
-		p.add(label.CheckValues(label.OnTask, c.Labels))
 		p.add(checkCommand(c))
 		p.add(checkTemplates(s, c))
 		p.add(checkHosts(c.Hosts))
