@@ -126,9 +126,10 @@ func awaitScaleDown(ctx context.Context, s *store.MemoryStore, serviceID string)
 
 // A census compares the slots of a service with its number of replicas.
 type census struct {
-	vacant  []uint64                    // the slots up to that number that have no current task, and should have one
-	high    map[uint64][]*swarmapi.Task // all tasks of the slots above that number
-	surplus []uint64                    // the high slots that have a current task
+	vacant   []uint64                    // the slots up to that number that have no current task, and should have one
+	high     map[uint64][]*swarmapi.Task // all tasks of the slots above that number
+	surplus  []uint64                    // the high slots that have a current task
+	hasEmpty bool                        // a vacant slot has no task at all
 }
 
 func takeCensus(tasks []*swarmapi.Task, replicas uint64) (c census) {
@@ -143,6 +144,7 @@ func takeCensus(tasks []*swarmapi.Task, replicas uint64) (c census) {
 		if !slices.ContainsFunc(own, isCurrent) && (!mayHaveEnded || slices.ContainsFunc(own, isRemoved)) {
 			c.vacant = append(c.vacant, slot)
 		}
+		c.hasEmpty = c.hasEmpty || len(own) == 0
 		delete(bySlot, slot)
 	}
 	c.high = bySlot
@@ -203,6 +205,9 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		recount = recount || hidesVacancy
 	}
 	if !recount {
+		if c.hasEmpty {
+			add(func(tx store.Tx) error { return recountIfEmpty(tx, s) })
+		}
 		return changes
 	}
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
@@ -217,6 +222,16 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		add(func(tx store.Tx) error { return store.UpdateService(tx, s) })
 	}
 	return changes
+}
+
+// recountIfEmpty makes the orchestrator count again if a slot still has no task at all. It may have counted a removed
+// task there, and does not notice when that one is deleted. Usually it has filled the slot by now, and a needless
+// change of the version could make a user's next update fail.
+func recountIfEmpty(tx store.Tx, s *swarmapi.Service) error {
+	if !takeCensus(tasksOf(tx, s.ID), s.Spec.GetReplicated().Replicas).hasEmpty {
+		return nil
+	}
+	return store.UpdateService(tx, s)
 }
 
 func isRemoved(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }

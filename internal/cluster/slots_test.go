@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/orchestrator/replicated"
 	"github.com/moby/swarmkit/v2/manager/state"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
@@ -292,6 +293,46 @@ func TestScaleUpWhileSlotsStop(t *testing.T) {
 	l.scale(2)
 	delete(addrs, 3)
 	l.wantAddrs("after a scale-up", addrs)
+}
+
+// The orchestrator has counted the removed tasks of a scale-down, which were deleted before the leader's next pass.
+func TestEmptySlotIsFilled(t *testing.T) {
+	s := store.NewMemoryStore(nil)
+	defer s.Close()
+	service := &swarmapi.Service{ID: "db", Spec: swarmapi.ServiceSpec{
+		Annotations: swarmapi.Annotations{Name: "db", Labels: stableLabel},
+		Mode:        &swarmapi.ServiceSpec_Replicated{Replicated: &swarmapi.ReplicatedService{Replicas: 2}},
+		Task: swarmapi.TaskSpec{
+			Runtime: &swarmapi.TaskSpec_Container{Container: new(swarmapi.ContainerSpec)},
+			Restart: &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone},
+		},
+	}}
+	change := func(f func(store.Tx) error) {
+		t.Helper()
+		if err := s.Update(f); err != nil {
+			t.Fatal(err)
+		}
+	}
+	waitForSlots := func(want int) {
+		t.Helper()
+		eventually.True(t, fmt.Sprint(want, " slots have a task"), func() (ok bool) {
+			s.View(func(tx store.ReadTx) { ok = len(slices.DeleteFunc(tasksOf(tx, "db"), isRemoved)) == want })
+			return ok
+		})
+	}
+	change(func(tx store.Tx) error {
+		removed := &swarmapi.Task{ID: "removed", ServiceID: "db", Slot: 1, Spec: service.Spec.Task, DesiredState: swarmapi.TaskStateRemove}
+		return errors.Join(store.CreateService(tx, service), store.CreateTask(tx, removed))
+	})
+	orchestrator := replicated.NewReplicatedOrchestrator(s)
+	go func() { _ = orchestrator.Run(t.Context()) }() // without it the waits fail
+	defer orchestrator.Stop()
+	waitForSlots(1)
+	change(func(tx store.Tx) error { return store.DeleteTask(tx, "removed") })
+	if err := new(localNode).renumberSlots(s); err != nil {
+		t.Fatal(err)
+	}
+	waitForSlots(2)
 }
 
 // The interceptor runs before SwarmKit has checked the caller's role.
