@@ -324,7 +324,7 @@ func (d *Discovery) LeaveNetwork(id string) {
 
 // AddEndpoint announces an endpoint of this node, or its changes. It is in the
 // snapshot when AddEndpoint returns. VTEP and NodeID are set to this node's. The MAC
-// is derived from the address if there is none.
+// is derived from the address if there is none. A yielding endpoint at that address is withdrawn.
 func (d *Discovery) AddEndpoint(networkID string, ep directory.Endpoint) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

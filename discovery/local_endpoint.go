@@ -20,10 +20,9 @@ func (n *network) add(ep directory.Endpoint) error {
 	if bits < 0 {
 		return fmt.Errorf("endpoint %s: address %s lies in no subnet of network %s", ep.ID, ep.Addr, n.cfg.Name)
 	}
-	for id, other := range n.local {
-		if other.Addr == ep.Addr && id != ep.ID {
-			return fmt.Errorf("endpoint %s: address %s belongs to endpoint %s of this node", ep.ID, ep.Addr, id)
-		}
+	holder := n.otherAt(&ep)
+	if holder != "" && !directory.IsYielding(holder) {
+		return fmt.Errorf("endpoint %s: address %s belongs to endpoint %s of this node", ep.ID, ep.Addr, holder)
 	}
 	if len(ep.Ports) > 0 && !n.cfg.Ingress {
 		return fmt.Errorf("endpoint %s: ports are published on the ingress network, not on %s", ep.ID, n.cfg.Name)
@@ -44,9 +43,22 @@ func (n *network) add(ep directory.Endpoint) error {
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", ep.ID, err)
 	}
+	if holder != "" {
+		n.remove(holder)
+	}
 	n.local[ep.ID], n.entries[ep.ID] = ep, e
 	n.noteChange(ep.ID)
 	return nil
+}
+
+// otherAt returns the ID of another local endpoint with the address of ep, or "".
+func (n *network) otherAt(ep *directory.Endpoint) string {
+	for id, other := range n.local {
+		if other.Addr == ep.Addr && id != ep.ID {
+			return id
+		}
+	}
+	return ""
 }
 
 // newEntry creates the records of a local endpoint.

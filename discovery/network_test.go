@@ -41,6 +41,25 @@ func lookup(n *network) (*directory.Endpoint, int) {
 	return snap.Endpoints.At(innerIP), conflicts
 }
 
+// A manager resets the connections of a departed guest from its old address, which the swarm may give out meanwhile.
+func TestYieldingEndpointGivesWay(t *testing.T) {
+	n := newTestNetwork(t)
+	yielding := directory.Endpoint{ID: directory.YieldingID("old"), Name: "old", Addr: innerIP}
+	for _, ep := range []directory.Endpoint{yielding, {ID: "new", Name: "new", Addr: innerIP}} {
+		if err := n.add(ep); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, ep := range []directory.Endpoint{yielding, {ID: "third", Name: "third", Addr: innerIP}} {
+		if err := n.add(ep); err == nil {
+			t.Errorf("endpoint %s has taken an address that is in use", ep.ID)
+		}
+	}
+	if ep, conflicts := lookup(n); ep == nil || ep.ID != "new" || conflicts != 0 || len(n.entries) != 1 {
+		t.Errorf("the address belongs to %+v, with %d conflicts and %d entries in gossip", ep, conflicts, len(n.entries))
+	}
+}
+
 // The records of an endpoint can arrive in any order, change and be deleted.
 func TestRecordsCombine(t *testing.T) {
 	location := peerRecord(t, "10.10.0.9/16", "02:42:0a:0a:00:09", "192.0.2.11")

@@ -31,7 +31,12 @@ func MovingID(stable, previous string, now time.Time) string {
 }
 
 // YieldingID returns an ID that sorts after all ordinary ones, so its endpoint loses a conflict over an address.
-func YieldingID(id string) string { return "~" + id }
+func YieldingID(id string) string { return yieldingPrefix + id }
+
+const yieldingPrefix = "~"
+
+// IsYielding reports whether an ID is one of [YieldingID].
+func IsYielding(id string) bool { return strings.HasPrefix(id, yieldingPrefix) }
 
 // StableID returns the part of an endpoint's ID that stays when the endpoint moves. Load balancers know a backend by it.
 func StableID(id string) string {
