@@ -97,9 +97,9 @@ type streamSearch struct {
 	findings   map[streamFinding]*streamExample
 }
 
+// searchStreams runs alone, because it keeps two cores busy, and takes a stream that rests for stallLimit for a fault.
 func searchStreams(t *testing.T, histories int) {
 	needsOrdinaryUser(t, "its sidecars must not be allowed to add devices")
-	t.Parallel()
 	began := time.Now()
 	s := newStreamSearch(t)
 	t.Logf("the swarm's start: %v", time.Since(began).Round(100*time.Millisecond))

@@ -19,10 +19,10 @@ import (
 
 // TestUpgrade replaces two managers, a worker and a guest one by one, under load on an encrypted network. No task
 // restarts, and only the connections end that "Connections" in docs/guides/upgrade.md lists.
+//
+// It runs alone. Its load takes most of a core for as long as it lasts, so beside other swarms it takes many times as long.
 func TestUpgrade(t *testing.T) {
-	t.Parallel()
 	t.Run("copy", func(t *testing.T) {
-		t.Parallel()
 		s := newLoadedSwarm(t, earlierProgram(t, "copy"))
 		s.rollOut("upgrade", ovndPath, s.nodes)
 		s.controlOldTask()
@@ -30,7 +30,6 @@ func TestUpgrade(t *testing.T) {
 	})
 	t.Run("release", func(t *testing.T) {
 		tier.CI(t)
-		t.Parallel()
 		earlier := newestRelease(t)
 		s := newLoadedSwarm(t, earlier)
 		s.rollOut("upgrade", ovndPath, s.nodes)
