@@ -84,7 +84,7 @@ func (p *plane) checkRefused(from *lab.Host) error {
 func (s *rulesSpec) enforce(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot) error {
 	networks, log := directory.NewStore(), slog.New(slog.DiscardHandler)
 	networks.Publish(snap)
-	enforcer := access.NewEnforcer(sw, networks, "", log)
+	enforcer := access.NewEnforcer(sw, networks, "", func() {}, log)
 	feed := access.NewFeed(s, nil, func(string) bool { return false })
 	go feed.Run(ctx)
 	go access.NewSubscriber(enforcer, feed, func() []string { return nil }, log).Run(ctx)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net"
+	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/cluster/spec"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -28,6 +29,10 @@ func (h host) InvitationNames() []string                { return h.node.invitati
 
 func (h host) PinImage(ctx context.Context, req spec.ImageRequest) (image, notice string, err error) {
 	return h.node.images.PinImage(ctx, req)
+}
+
+func (h host) PeerRestarted(before *directory.Snapshot, vtep netip.Addr) {
+	h.node.tasks.ResetForgotten(before, vtep)
 }
 
 func (h host) LeaseOwners(records []model.Record, leases []model.Lease) map[string]*policy.Owner {

@@ -103,7 +103,7 @@ func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
 		swarm: s, name: name, addr: addr, sw: sw, store: directory.NewStore(),
 		networks: make(map[string]model.Network), acquired: make(map[string]int),
 	}}
-	m.member.rules = access.NewEnforcer(sw, m.member.store, "", slog.New(slog.DiscardHandler))
+	m.member.rules = access.NewEnforcer(sw, m.member.store, "", func() {}, slog.New(slog.DiscardHandler))
 	m.member.locked(func(s *Swarm) { s.members = append(s.members, m.member) })
 	s.Edit(func(o *model.Outline) {
 		o.Managers = append(o.Managers, model.ManagerOutline{ID: name, Hostname: name, Addr: addr.String()})

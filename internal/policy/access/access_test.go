@@ -78,8 +78,7 @@ func newNode(t *testing.T, file string, ingress bool) *node {
 	store := directory.NewStore()
 	store.Publish(snap)
 	n := &node{t: t}
-	n.Enforcer = NewEnforcer(n, store, file, quiet)
-	n.Changed = func() { n.changes.Add(1) }
+	n.Enforcer = NewEnforcer(n, store, file, func() { n.changes.Add(1) }, quiet)
 	n.stop = run(t, n.Run)
 	return n
 }

@@ -62,13 +62,10 @@ type Switch interface {
 
 // An Enforcer gives the ports of a node's switch their rules. All methods are safe for concurrent use.
 type Enforcer struct {
-	// Changed is called after each change that may forbid open connections, so that the caller can check the connections that
-	// bypass the switch. Replace it before the first use of the enforcer.
-	Changed func()
-
 	sw       Switch
 	networks *directory.Store
 	file     string // empty: the policy is not saved
+	changed  func()
 	started  time.Time
 	view     atomic.Pointer[view]
 	outdated chan struct{} // has an element if view lacks changes of state
@@ -117,16 +114,16 @@ func (v *view) service(id string) *policy.Service {
 }
 
 // NewEnforcer returns an enforcer with the policy that an earlier run has saved in file. If file is "", the policy is
-// neither loaded nor saved.
-func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Logger) *Enforcer {
+// neither loaded nor saved. changed is called after each change that may forbid open connections, so that the caller can
+// check the connections that bypass the switch.
+func NewEnforcer(sw Switch, networks *directory.Store, file string, changed func(), log *slog.Logger) *Enforcer {
 	state, err := load(file)
 	if err != nil {
 		log.Error("cannot load the rules of services: their tasks accept no connections until a manager answers", "error", err)
 	}
 	hasFile := err != nil || state.Reset
 	e := &Enforcer{
-		Changed: func() {},
-		sw:      sw, networks: networks, file: file, outdated: make(chan struct{}, 1), news: make(chan struct{}),
+		sw: sw, networks: networks, file: file, changed: changed, outdated: make(chan struct{}, 1), news: make(chan struct{}),
 		started: time.Now(), state: state, saved: hasFile, ports: make(map[portAddr]*port),
 	}
 	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil, replaced: make(chan struct{})})
@@ -218,7 +215,7 @@ func (e *Enforcer) Run(ctx context.Context) {
 		}
 		began := time.Now()
 		state := e.apply()
-		e.Changed()
+		e.changed()
 		e.save(state)
 		// The pause keeps constant changes to a fifth of a CPU, as long as a pass takes at most 125 ms. It delays the
 		// next change by no more than a quarter of deliveryTime.

@@ -106,7 +106,7 @@ func (e *Enforcer) register(at portAddr, add, remove func(*port)) (release func(
 		e.publishLocked(&next, at)
 	}
 	change(add)
-	e.Changed()
+	e.changed()
 	return func() { change(remove) }
 }
 

@@ -46,7 +46,7 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 		return nil, err
 	}
 	leases := newGuestLeases(o, client, sw)
-	m := &Membership{networks: newNetworks(o, leases, sw, loopback, drops, func() {}), overlay: o, bridge: bridge}
+	m := &Membership{networks: newNetworks(o, leases, sw, loopback, drops, noPeers), overlay: o, bridge: bridge}
 	bridge.machine.connect(m)
 	m.publish = o.cfg.PublishAddrs
 	if len(m.publish) == 0 { // a laptop's Wi-Fi is no place for ports

@@ -18,11 +18,10 @@ func TestReviewOfBypasses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sw.Close()
-	rules := access.NewEnforcer(sw, directory.NewStore(), "", slog.New(slog.DiscardHandler))
+	var sockets localSockets
+	rules := access.NewEnforcer(sw, directory.NewStore(), "", sockets.review, slog.New(slog.DiscardHandler))
 	host, balancer := &bypassSource{networkID: "net", sw: sw, rules: rules}, &bypassSource{networkID: "net", sw: sw}
 	db, web := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
-	var sockets localSockets
-	rules.Changed = sockets.review
 	var reset []string
 	watch := func(name string, source *bypassSource, to netip.AddrPort) (closed func()) {
 		return sockets.watch(&bypass{bypassSource: source, from: netip.MustParseAddr("10.0.0.3"), to: to}, func() { reset = append(reset, name) })

@@ -94,11 +94,12 @@ func (o *Overlay) StartMembership(ctx context.Context, host Host, keepBridge boo
 		return nil, err
 	}
 	sealing.connect(sw, disc, o.Swarm.Credentials)
+	peers := peerWatcher{changed: func() { sealing.updatePeers(); traverse.update() }, restarted: host.PeerRestarted}
 	m := &Membership{
 		overlay: o, host: host, bridge: bridge, ownAddr: dataPath,
 		addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
 		restart:  make(chan string, 1),
-		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
+		networks: newNetworks(o, disc, sw, at.vtep, drops, peers),
 	}
 	bridge.machine.connect(m)
 	m.publish, m.publishAll = o.publishAddrs()

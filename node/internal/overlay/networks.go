@@ -60,15 +60,23 @@ type networks struct {
 	noIngress      bool     // ports in ingress mode do not listen on the machine: see model.TestRun
 	taskDialers    sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
 	hostPorts      *netstack.HostPorts
-	file           string                                            // keeps lbs for a start without managers
-	nodesChanged   func()                                            // is called when the nodes on a network changed
-	peerRestarted  func(before *directory.Snapshot, vtep netip.Addr) // see Overlay
+	file           string // keeps lbs for a start without managers
+	peers          peerWatcher
 
 	mu     sync.Mutex
 	joined map[string]*joinedNetwork
 	lbs    map[string]ownBalancer // this node's own, by network ID
 	closed bool
 }
+
+// A peerWatcher learns of the other nodes on the joined networks. Its functions must not block.
+type peerWatcher struct {
+	changed   func()
+	restarted func(before *directory.Snapshot, vtep netip.Addr) // see [Host]
+}
+
+// noPeers is the peerWatcher of a guest, whose directory has no nodes.
+var noPeers = peerWatcher{func() {}, func(*directory.Snapshot, netip.Addr) {}}
 
 // An ownBalancer is the address that the swarm has given to this node's load balancer on a
 // network. It is stored with its endpoint's ID: with a new ID after each start, other nodes
@@ -85,20 +93,18 @@ type joinedNetwork struct {
 	lease    *leasedBalancer     // nil: only the swarm gives the balancer an address
 	// ingressUse says that the node itself holds one of refs.
 	ingressUse bool
-	nodes      map[string]directory.Identity // at the last call of nodesChanged
+	nodes      map[string]directory.Identity // at the last call of peers.changed
 	runs       peerRuns
 }
 
 // sameNode reports whether a node has the same key and address.
 func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.VTEP == b.VTEP }
 
-func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *drops.Counters, nodesChanged func()) *networks {
-	rules := access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log)
-	rules.Changed = o.sockets.review
+func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *drops.Counters, peers peerWatcher) *networks {
+	rules := access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.sockets.review, o.log)
 	return &networks{
-		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
-		peerRestarted: o.PeerRestarted,
-		drops:         drops, flows: o.Flows, sockets: &o.sockets, hostPorts: &o.HostPorts, file: filepath.Join(o.gossipDir(), "networks.json"),
+		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, peers: peers,
+		drops: drops, flows: o.Flows, sockets: &o.sockets, hostPorts: &o.HostPorts, file: filepath.Join(o.gossipDir(), "networks.json"),
 		rules: rules, faults: fault.NewSet(sw.SetFaults), joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -401,7 +407,7 @@ func (n *networks) syncLocked(id string) {
 	}
 	if snap == nil || j == nil {
 		n.sw.RemoveNetwork(id)
-		n.nodesChanged()
+		n.peers.changed()
 		return
 	}
 	// The load balancer first: it sends resets from VIPs that the switch must still
@@ -411,13 +417,11 @@ func (n *networks) syncLocked(id string) {
 	}
 	if snap.Encrypted || !maps.EqualFunc(j.nodes, snap.Identities, sameNode) {
 		j.nodes = snap.Identities
-		n.nodesChanged()
+		n.peers.changed()
 	}
 	n.sw.SetNetwork(snap)
 	n.source.Applied(id, snap.Version)
-	if n.peerRestarted != nil {
-		j.runs.update(snap, n.peerRestarted)
-	}
+	j.runs.update(snap, n.peers.restarted)
 }
 
 func networkConfig(net model.Network) discovery.NetworkConfig {

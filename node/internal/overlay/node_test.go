@@ -296,8 +296,9 @@ func (c *controlPlane) Offline() bool            { return c.get().offline }
 func (c *controlPlane) ManagerError() error      { return c.get().managerErr }
 func (c *controlPlane) Changed() <-chan struct{} { return c.changed }
 
-func (*controlPlane) InvitationNames() []string   { return nil }
-func (*controlPlane) TakeTLS(c net.Conn) net.Conn { return c }
+func (*controlPlane) InvitationNames() []string                     { return nil }
+func (*controlPlane) PeerRestarted(*directory.Snapshot, netip.Addr) {}
+func (*controlPlane) TakeTLS(c net.Conn) net.Conn                   { return c }
 
 func (c *controlPlane) Credentials() (crypto.Credentials, error) {
 	return c.get().credentials, c.get().err

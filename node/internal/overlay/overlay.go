@@ -73,6 +73,9 @@ type Host interface {
 	InvitationNames() []string
 	// TakeTLS serves a TLS connection to the gossip port and returns nil, or else returns the connection unread.
 	TakeTLS(net.Conn) net.Conn
+	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
+	// the last snapshot without that process. It must not block.
+	PeerRestarted(before *directory.Snapshot, vtep netip.Addr)
 }
 
 // An Overlay is the part of a node's networks that outlives its memberships of swarms.
@@ -87,9 +90,6 @@ type Overlay struct {
 	FlowFile string          // see [dataplane.Config]; set it before the first membership
 	Flows    *flowlog.Log    // likewise; nil: connections are not logged
 	Meters   *flowlog.Meters // set it with Flows
-	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
-	// the last snapshot without that process. It must not block. Set it before the first membership, or leave it nil.
-	PeerRestarted func(before *directory.Snapshot, vtep netip.Addr)
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
 	// HostPorts are the ports of the machine that services and containers have asked for.

@@ -294,12 +294,12 @@ func TestDockerNodeOnEncryptedNetwork(t *testing.T) {
 	check(t, n.directory.Stop(dataplaneTimeout)) // the test takes its place
 	for want := 1; want <= 2; want++ {
 		n.store.Publish(&directory.Snapshot{ID: "n", Encrypted: true, Peers: map[netip.Addr]string{peerAt(1): dockerName}})
-		n.nodesChanged()
-		n.nodesChanged()
+		n.peers.changed()
+		n.peers.changed()
 		equal(t, "log entries", n.logged.count("cannot exchange packets with a Docker node"), want)
 		wantError(t, errors.New(n.status().Peers[0].Sessions[0].Reason), "a Docker node")
 		n.store.Remove("n")
-		n.nodesChanged()
+		n.peers.changed()
 	}
 }
 

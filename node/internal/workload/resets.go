@@ -85,9 +85,9 @@ func (t *Task) probeConnections() {
 	}
 }
 
-// resetForgotten gets resets for the idle connections that another node's process held before its restart: those of its
+// ResetForgotten gets resets for the idle connections that another node's process held before its restart: those of its
 // balancers, proxies and programs without TUN. It does not block.
-func (r *Runner) resetForgotten(before *directory.Snapshot, vtep netip.Addr) {
+func (r *Runner) ResetForgotten(before *directory.Snapshot, vtep netip.Addr) {
 	for _, delay := range restartRounds {
 		time.AfterFunc(delay, func() {
 			now := r.cfg.Overlay.Store.Load(before.ID)

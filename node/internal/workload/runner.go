@@ -90,7 +90,6 @@ func New(cfg Config, swarm Swarm) (*Runner, error) {
 		slotVolumes: slotVolumes{chosen: make(map[string][]model.TaskMount)},
 	}
 	r.noIPv6.Store(cfg.Node.NoIPv6)
-	cfg.Overlay.PeerRestarted = r.resetForgotten
 	if cfg.Node.Test.Isolated {
 		r.localhost = localhost.New(r.log)
 	}

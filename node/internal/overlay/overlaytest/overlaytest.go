@@ -123,22 +123,23 @@ func (s *Swarm) Credentials() (crypto.Credentials, error) {
 // and a part of overlay.Swarm.
 type loneManager struct{}
 
-func (loneManager) NodeID() string                             { return "node1" }
-func (loneManager) IsManager() bool                            { return true }
-func (loneManager) HasLeader() bool                            { return true }
-func (loneManager) HasWorkerRole() bool                        { return false }
-func (loneManager) ChoseAddr() bool                            { return true }
-func (loneManager) DataPathPort() uint16                       { return config.DefaultDataPathPort }
-func (loneManager) Remotes() []string                          { return nil }
-func (loneManager) Entry() string                              { return "" }
-func (loneManager) EntryLeadsTo(netip.Addr)                    {}
-func (loneManager) AdvertisedName() string                     { return "" }
-func (loneManager) Offline() bool                              { return false }
-func (loneManager) ManagerError() error                        { return nil }
-func (loneManager) Changed() <-chan struct{}                   { return nil }
-func (loneManager) CertificateProblem() (cause, remedy string) { return "", "" }
-func (loneManager) InvitationNames() []string                  { return nil }
-func (loneManager) TakeTLS(conn net.Conn) net.Conn             { return conn }
+func (loneManager) NodeID() string                                { return "node1" }
+func (loneManager) IsManager() bool                               { return true }
+func (loneManager) HasLeader() bool                               { return true }
+func (loneManager) HasWorkerRole() bool                           { return false }
+func (loneManager) ChoseAddr() bool                               { return true }
+func (loneManager) DataPathPort() uint16                          { return config.DefaultDataPathPort }
+func (loneManager) Remotes() []string                             { return nil }
+func (loneManager) Entry() string                                 { return "" }
+func (loneManager) EntryLeadsTo(netip.Addr)                       {}
+func (loneManager) AdvertisedName() string                        { return "" }
+func (loneManager) Offline() bool                                 { return false }
+func (loneManager) ManagerError() error                           { return nil }
+func (loneManager) Changed() <-chan struct{}                      { return nil }
+func (loneManager) CertificateProblem() (cause, remedy string)    { return "", "" }
+func (loneManager) InvitationNames() []string                     { return nil }
+func (loneManager) PeerRestarted(*directory.Snapshot, netip.Addr) {}
+func (loneManager) TakeTLS(conn net.Conn) net.Conn                { return conn }
 
 func (loneManager) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error) { return nil, nil }
 func (loneManager) StoreVersion() (index uint64, leader, ok bool)               { return 0, false, false }
