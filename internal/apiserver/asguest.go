@@ -40,9 +40,9 @@ func GuestSwarmRoutes(leave func() error, refusal string) []router.Route {
 	refuse := func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
 		return cerrdefs.ErrUnavailable.WithMessage(refusal) // a worker's status
 	}
-	list := make([]router.Route, 0, 3+6*len(managerPaths))
-	list = append(list, router.NewPostRoute("/swarm/leave", serveLeave),
-		router.NewGetRoute("/ovnd/keys", refuse), router.NewPostRoute("/ovnd/keys/replace", refuse))
+	list := []router.Route{ //nolint:prealloc // it is built once
+		router.NewPostRoute("/swarm/leave", serveLeave), router.NewGetRoute("/ovnd/keys", refuse), router.NewPostRoute("/ovnd/keys/replace", refuse),
+	}
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
 		for _, path := range managerPaths {
 			list = append(list, router.NewRoute(method, path, refuse), router.NewRoute(method, path+"/{rest:.*}", refuse))

@@ -136,7 +136,8 @@ func choice[T comparable](byDefault T, options []option[T], l Label) Typed[T] {
 
 // exactChoice is like choice, but refuses other spellings, because nodes of 0.12 would not understand them.
 func exactChoice[T comparable](byDefault T, options []option[T], l Label) Typed[T] {
-	return oneOf(byDefault, options, l, strings.Clone, "label %s=%s: want %s")
+	asWritten := func(text string) string { return text }
+	return oneOf(byDefault, options, l, asWritten, "label %s=%s: want %s")
 }
 
 func oneOf[T comparable](byDefault T, options []option[T], l Label, wordOf func(string) string, refusal string) Typed[T] {

@@ -128,11 +128,15 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 // can still be scaled and updated. current is nil for a new service.
 func checkLabelValues(s *swarmapi.ServiceSpec, current *swarmapi.Service) error {
 	before := &cmp.Or(current, new(swarmapi.Service)).Spec
-	tasksBefore := cmp.Or(before.Task.GetContainer(), new(swarmapi.ContainerSpec))
 	var p problems
 	p.add(errdefs.InvalidParameter(label.CheckValues(label.OnService, s.Annotations.Labels, before.Annotations.Labels)))
-	p.add(errdefs.InvalidParameter(label.CheckValues(label.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
+	p.add(errdefs.InvalidParameter(label.CheckValues(label.OnTask, taskLabels(s), taskLabels(before))))
 	return p.err()
+}
+
+// taskLabels returns the labels of a service's containers, or nil for an empty spec.
+func taskLabels(s *swarmapi.ServiceSpec) map[string]string {
+	return cmp.Or(s.Task.GetContainer(), new(swarmapi.ContainerSpec)).Labels
 }
 
 // checkSlips refuses labels that ovnd does not know, and rules that may be meant to close a published port but do not.
@@ -150,10 +154,9 @@ func (m *Manager) checkSlips(sw *Swarm, s *swarmapi.ServiceSpec, sent map[string
 }
 
 func (m *Manager) checkNewSlips(sw *Swarm, s, before *swarmapi.ServiceSpec) error {
-	tasksBefore := cmp.Or(before.Task.GetContainer(), new(swarmapi.ContainerSpec))
 	var p problems
 	p.add(errdefs.InvalidParameter(label.CheckKeys(label.OnService, withoutRules(s.Annotations.Labels), before.Annotations.Labels)))
-	p.add(errdefs.InvalidParameter(label.CheckKeys(label.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
+	p.add(errdefs.InvalidParameter(label.CheckKeys(label.OnTask, taskLabels(s), taskLabels(before))))
 	if !m.ForTests { // only the tests reach their published ports
 		p.add(checkPublishedRules(sw, s, before))
 	}

@@ -156,7 +156,7 @@ func (t *Task) follows(other *Task) bool {
 	}
 	other.mu.Lock()
 	defer other.mu.Unlock()
-	return other.visited[stateAdmitted] || !other.proc.started.IsZero()
+	return other.wasAdmitted || !other.proc.started.IsZero()
 }
 
 // slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service

@@ -56,7 +56,7 @@ func (t *Task) transitionLocked(e event) bool {
 	if !allowed {
 		return false
 	}
-	t.state, t.visited[next] = next, true
+	t.state, t.wasAdmitted = next, t.wasAdmitted || next == stateAdmitted
 	if next == stateEnded {
 		close(t.ended) // waiters wake when the mutex is free: they all need it for the exit status
 	}

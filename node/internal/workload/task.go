@@ -35,7 +35,7 @@ type Task struct {
 
 	mu          sync.Mutex
 	state       state
-	visited     [len(transitions)]bool // the states that it has entered
+	wasAdmitted bool // it has entered stateAdmitted
 	proc        taskProcess
 	net         taskNetwork
 	ports       hostPorts
