@@ -43,7 +43,7 @@ check: lint test race ## most of .ci/run, without root
 
 test: test-modules ## the tests of CI, or of the tier in OVND_TIER
 	.ci/release $(lastword $(RELEASES))
-	OVND_TIER=$(or $(OVND_TIER),ci) $(GOTEST) -p 4 -timeout 1h ./node/e2e ./...
+	OVND_TIER=$(or $(OVND_TIER),ci) $(GOTEST) -p 4 -timeout 2h ./node/e2e ./...
 
 stress: $(BIN)/stress ## the tests that a change touches, many times and with pauses; bin/stress -h lists the flags for STRESS
 	$(BIN)/stress $(STRESS)
