@@ -61,7 +61,7 @@ func (e *Egress) followRoutes() {
 	hasWrongSocket := func(f *egressFlow) bool {
 		return f.key.protocol == encap.ProtocolUDP && f.publishedSocket() != f.published
 	}
-	err := netmon.Watch(e.ctx, func() {
+	err := netmon.Watch(e.ctx, netmon.Now(), func() {
 		e.calls.CloseFunc(hasWrongSocket)
 		e.flows.CloseFunc(hasWrongSocket)
 	})

@@ -161,7 +161,7 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) erro
 
 // watchNetwork makes the client check its connection after each change of the machine's network.
 func (g *guestNode) watchNetwork(ctx context.Context) error {
-	if err := netmon.Watch(ctx, func() { g.programs.Client().NetworkChanged() }); err != nil {
+	if err := netmon.Watch(ctx, netmon.Now(), func() { g.programs.Client().NetworkChanged() }); err != nil {
 		g.log.Warn("cannot watch this machine's network: the node will notice changes late", "error", err)
 	}
 	return nil

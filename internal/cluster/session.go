@@ -45,7 +45,7 @@ func (l *localNode) sessionOpened(cc *grpc.ClientConn, stream grpc.ClientStream)
 
 // watchNetwork ends the agent's session when a network change has broken it, until ctx ends.
 func (l *localNode) watchNetwork(ctx context.Context) {
-	err := netmon.Watch(ctx, func() {
+	err := netmon.Watch(ctx, netmon.Now(), func() {
 		if conn := l.session.Load(); conn != nil && conn.isStale(ctx) {
 			l.log.Debug("reconnecting to the managers: the network has changed", "former", conn.local)
 			_ = conn.Close() // it fails if the agent has closed it already

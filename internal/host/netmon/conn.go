@@ -27,7 +27,7 @@ func IsLocal(a netip.Addr) bool {
 func Follow(c net.Conn) net.Conn {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		_ = Watch(ctx, func() { // if Watch fails, a timeout still ends the connection
+		_ = Watch(ctx, Now(), func() { // if Watch fails, a timeout still ends the connection
 			local := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 			if _, err := AddrTowards(c.RemoteAddr().String()); err == nil && !IsLocal(local) {
 				stop()

@@ -39,9 +39,12 @@ func Addrs() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// fingerprint describes the addresses and routes. It leaves out details whose changes do not matter, such as lifetimes and
-// the links of containers.
-func fingerprint() string {
+// A State describes the addresses and routes at one moment. It leaves out details whose changes do not matter, such as
+// lifetimes and the links of containers.
+type State string
+
+// Now returns the present state.
+func Now() State {
 	var b strings.Builder
 	fmt.Fprintln(&b, Addrs())
 	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
@@ -51,12 +54,13 @@ func fingerprint() string {
 			fmt.Fprintln(&b, r.Table, r.Dst, r.Gw, r.LinkIndex, r.Priority)
 		}
 	}
-	return b.String()
+	return State(b.String())
 }
 
-// Watch calls changed after each change of the network, and after the machine slept, until ctx
-// ends. It returns an error if the kernel refuses the notifications.
-func Watch(ctx context.Context, changed func()) error {
+// Watch calls changed after each change of the network since a state, and after the machine slept, until ctx
+// ends. A caller that takes the state before its own first look at the network misses no change. Watch returns an error
+// if the kernel refuses the notifications.
+func Watch(ctx context.Context, since State, changed func()) error {
 	routes, err := openRoutes()
 	if err != nil {
 		return fmt.Errorf("watch this machine's network: %w", err)
@@ -73,19 +77,18 @@ func Watch(ctx context.Context, changed func()) error {
 	readers.Go(func() { signalReads(routes, unix.ENOBUFS, notified) })
 	readers.Go(func() { signalReads(clock, unix.ECANCELED, woke) })
 
-	for last := fingerprint(); ; {
-		slept := false
+	for slept := false; ; time.Sleep(debounce) {
+		if now := Now(); now != since || slept {
+			since = now
+			changed()
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-notified:
+			slept = false
 		case <-woke:
 			slept = true
-		}
-		time.Sleep(debounce)
-		if now := fingerprint(); now != last || slept {
-			last = now
-			changed()
 		}
 	}
 }

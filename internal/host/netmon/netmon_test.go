@@ -17,7 +17,8 @@ import (
 	"github.com/ovnd/ovnd/internal/lab"
 )
 
-// watcherEnv makes this program print the machine's addresses after each change of the network.
+// watcherEnv makes this program print the machine's addresses after each change of the network. It begins to watch
+// when its input ends.
 const watcherEnv = "NETMON_TEST_WATCHER"
 
 // serverEnv makes this program read from a connection to that server, until it fails.
@@ -33,7 +34,10 @@ func TestMain(m *testing.M) {
 	if os.Getenv(watcherEnv) == "" {
 		lab.Main(m)
 	}
-	if err := Watch(context.Background(), func() { fmt.Println(Addrs(), DefaultAddr()) }); err != nil {
+	since := Now()
+	fmt.Println("looked")
+	_, _ = io.Copy(io.Discard, os.Stdin)
+	if err := Watch(context.Background(), since, func() { fmt.Println(Addrs(), DefaultAddr()) }); err != nil {
 		fmt.Println(err)
 	}
 }
@@ -49,31 +53,26 @@ func TestWatch(t *testing.T) {
 	defer out.Close()
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env, cmd.Stdout = append(os.Environ(), watcherEnv+"=1"), w
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
 	laptop.Start(cmd)
 	w.Close()
 	lines := bufio.NewReader(out)
-	next := func(within time.Duration) string {
-		_ = out.SetReadDeadline(time.Now().Add(within))
-		line, _ := lines.ReadString('\n')
-		return line
-	}
 	await := func(want string) {
 		t.Helper()
 		for line := ""; line != want+"\n"; {
-			if line = next(time.Minute); line == "" {
+			_ = out.SetReadDeadline(time.Now().Add(time.Minute))
+			if line, _ = lines.ReadString('\n'); line == "" {
 				t.Fatalf("the watcher never reports %q", want)
 			}
 		}
 	}
 
-	// Changes before the watcher has started are not reported.
-	for i := 0; next(2*debounce) == ""; i++ {
-		if i == 200 {
-			t.Fatal("the watcher reports no new route")
-		}
-		laptop.Route(fmt.Sprintf("10.0.%d.0/24", i), "eth0", netip.MustParseAddr("192.168.1.1"))
-	}
-	laptop.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.168.1.1"))
+	await("looked")
+	laptop.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.168.1.1")) // before the watch begins
+	input.Close()
 	await("[192.168.1.2] 192.168.1.2")
 	laptop.Addr("eth0", "192.168.2.2/24")
 	await("[192.168.1.2 192.168.2.2] 192.168.1.2")

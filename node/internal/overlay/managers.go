@@ -19,10 +19,12 @@ const managersInterval = 15 * time.Second
 // followManagers keeps relay, paths and gossip informed of the managers and of the machine's network,
 // until ctx ends.
 func (m *Membership) followManagers(ctx context.Context) error {
+	network := netmon.Now() // before the first looks below: a machine that boots gets its addresses just now
+	m.traverse.SetLocalAddrs(netmon.Addrs())
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
-		if err := netmon.Watch(ctx, func() { m.traverse.networkChanged(); m.subscriber.Wake() }); err != nil {
+		if err := netmon.Watch(ctx, network, func() { m.traverse.networkChanged(); m.subscriber.Wake() }); err != nil {
 			m.log.Warn("cannot watch this machine's network: the node will notice changes late", "error", err)
 		}
 	})
