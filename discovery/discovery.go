@@ -324,7 +324,10 @@ func (d *Discovery) LeaveNetwork(id string) {
 
 // AddEndpoint announces an endpoint of this node, or its changes. It is in the
 // snapshot when AddEndpoint returns. VTEP and NodeID are set to this node's. The MAC
-// is derived from the address if there is none. A yielding endpoint at that address is withdrawn.
+// is derived from the address if there is none.
+//
+// AddEndpoint fails if another endpoint of this node has the address. But if that endpoint has
+// a [directory.YieldingID], the new one replaces it.
 func (d *Discovery) AddEndpoint(networkID string, ep directory.Endpoint) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

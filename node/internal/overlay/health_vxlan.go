@@ -45,8 +45,8 @@ func (h *health) checkSealedInstead(paths map[netip.Addr]nattraversal.Path) {
 func (h *health) checkSilentNodes(paths map[netip.Addr]nattraversal.Path, problems []directory.VTEPProblem) {
 	byRemedy := make(map[string][]netip.Addr)
 	for _, p := range problems {
-		// A node without any path is down, which is another problem. With a separate address for the data path, a missing
-		// path says nothing, because nobody answers the pings to such an address.
+		// If no path leads to a node, that node is down, and VXLAN is not the cause. This does not hold with a separate
+		// data path address: pings to that address get no answer, even if the node runs.
 		isDown := paths[p.VTEP].State == nattraversal.None && h.addrs[0] == h.addrs[1]
 		if !p.Unknown && !isDown && h.isNode(p.VTEP) {
 			remedy := `If the path drops only VXLAN, run "ovnd down" and "ovnd up --seal all" here. `
