@@ -123,9 +123,10 @@ func TestStableSlotsInStack(t *testing.T) {
 }
 
 // TestStableSlotsLast takes 100 slots, and three with volumes, through all that must not change their addresses.
+//
+// It runs alone, because the starts of 100 tasks starve the nodes of other tests.
 func TestStableSlotsLast(t *testing.T) {
 	tier.Full(t)
-	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.createPlainAndSealed()
 	m.serve("many", withStableSlots, "--replicas=100", "--update-parallelism=25", "--network=sealed", "--network=plain", "ovnd/whoami")
