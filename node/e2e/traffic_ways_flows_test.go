@@ -169,7 +169,8 @@ func checkBurst(c wayCell) error {
 		sendCommand(conn, "burst")
 		for i := range burstLen {
 			if _, err := c.receive(conn); err != nil {
-				return fmt.Errorf("%d of %d answers have arrived: %w", i, burstLen, err)
+				counters, dropsErr := c.swarm.drops()
+				return fmt.Errorf("%d of %d answers have arrived, and the nodes have dropped %v: %w", i, burstLen, counters, errors.Join(err, dropsErr))
 			}
 		}
 		return nil
