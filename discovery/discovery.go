@@ -323,8 +323,8 @@ func (d *Discovery) LeaveNetwork(id string) {
 }
 
 // AddEndpoint announces an endpoint of this node, or its changes. It is in the
-// snapshot when AddEndpoint returns. VTEP and NodeID are set to this node's. The MAC
-// is derived from the address if there is none.
+// snapshot when AddEndpoint returns. VTEP and NodeID are set to this node's. If ep has
+// no MAC, AddEndpoint derives one from ep's IP address.
 //
 // AddEndpoint fails if another endpoint of this node has the address. But if that endpoint has
 // a [directory.YieldingID], the new one replaces it.
