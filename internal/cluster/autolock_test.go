@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager/encryption"
@@ -63,6 +64,42 @@ func TestAutolock(t *testing.T) {
 	n.must(request{Op: "leave", Force: true}, nil)
 	n.must(request{Op: "init", Init: swarm.InitRequest{ListenAddr: dockerListenAddr, AutoLockManagers: true}}, nil)
 	eventually.True(t, "the key of a new swarm with autolock is encrypted", isLocked)
+}
+
+// TestSwarmKeepsSettings follows each change of the swarm's spec that ovnd makes by itself.
+func TestSwarmKeepsSettings(t *testing.T) {
+	t.Parallel()
+	n := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
+	n.must(request{Op: "rotate-root"}, nil)
+	var before swarm.Swarm
+	eventually.Within(patience).True(t, "the CA has a new root", func() bool {
+		n.must(request{Op: "swarm"}, &before)
+		return !before.RootRotationInProgress
+	})
+	n.must(request{Op: "autolock"}, nil)
+	check := func(event string, period time.Duration) {
+		t.Helper()
+		var now swarm.Swarm
+		eventually.Within(patience).True(t, "the heartbeat period follows "+event, func() bool {
+			return n.call(request{Op: "swarm"}, &now) == "" && now.Spec.Dispatcher.HeartbeatPeriod == period
+		})
+		if !now.Spec.EncryptionConfig.AutoLockManagers || (&stateDir{path: n.cfg.StateDir}).isLockedBy(nil) {
+			t.Errorf("%s has turned autolock off", event)
+		}
+		if now.RootRotationInProgress || now.TLSInfo.TrustRoot != before.TLSInfo.TrustRoot {
+			t.Errorf("%s has rotated the CA", event)
+		}
+	}
+
+	second := startChild(t, n.join("127.0.0.3", swarm.NodeRoleManager)).ready()
+	second.must(request{Op: "credentials"}, nil) // or "up" would print an error
+	check("a join", heartbeatPeriod)
+	n.must(request{Op: "role", Target: second.name, Role: swarm.NodeRoleWorker}, nil)
+	second.kill()
+	n.must(request{Op: "rmnode", Target: second.name, Force: true}, nil)
+	check("the removal of a node", singleHeartbeat)
+	n.must(request{Op: "init", Init: swarm.InitRequest{ForceNewCluster: true}}, nil)
+	check("--force-new-cluster", singleHeartbeat)
 }
 
 // checkKeyIsNotStored fails if a file below dir has the unlock key, as text or as bytes.

@@ -242,7 +242,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
 	wg.Go(func() { c.watchCertificate(runCtx) })
-	wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
+	credentials := &credentialsWatcher{localNode: c.localNode}
+	wg.Go(func() { credentials.run(runCtx) })
 	wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&serviceWatcher{localNode: c.localNode}).run(runCtx) })
 
@@ -255,6 +256,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		}
 		return err
 	}
+	c.whileMember(credentials.refresh) // a manager that has joined with autolock can only now ask for its unlock key
 	close(c.ready)
 	return errors.Join(c.stay(ctx), c.shutdown())
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ import (
 // swarmAPI describes and changes the swarm as a whole.
 type swarmAPI struct{ *localNode }
 
-// applySpec merges the user's spec into the spec of the new swarm.
+// applySpec changes the settings that spec has, and keeps those that are zero in it.
 func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
 		return a.mergeSpec(ctx, ctl, spec)
@@ -46,6 +47,9 @@ func (l *localNode) mergeSpec(ctx context.Context, ctl swarmapi.ControlClient, s
 		if err != nil {
 			return nil, errdefs.InvalidParameter(err)
 		}
+		// Docker's merge copies these two even if they are zero, which would end autolock and rotate the CA.
+		merged.EncryptionConfig.AutoLockManagers = spec.EncryptionConfig.AutoLockManagers || cl.Spec.EncryptionConfig.AutoLockManagers
+		merged.CAConfig.ForceRotate = cmp.Or(spec.CAConfig.ForceRotate, cl.Spec.CAConfig.ForceRotate)
 		resp, err := l.updateCluster(ctx, ctl, cl, &swarmapi.UpdateClusterRequest{
 			ClusterID:      cl.ID,
 			ClusterVersion: &cl.Meta.Version,
