@@ -71,6 +71,7 @@ func (l *localNode) steerUpdate(ctx context.Context, s *store.MemoryStore, req *
 	resp, err := handle(req)
 	if err == nil {
 		awaitScaleDown(ctx, s, req.ServiceID)
+		_ = renumber(s) // the next update may come before the leader's next pass, which repeats this after an error
 	}
 	return resp, err
 }
@@ -156,10 +157,15 @@ func takeCensus(tasks []*swarmapi.Task, replicas uint64) (c census) {
 	return c
 }
 
-// renumberSlots deletes all placeholders, and replaces the stable slots above the number of replicas by the vacant ones.
+// renumberSlots is renumber, once no update needs its placeholders.
 func (l *localNode) renumberSlots(s *store.MemoryStore) error {
 	l.scaling.Lock()
 	defer l.scaling.Unlock()
+	return renumber(s)
+}
+
+// renumber deletes all placeholders, and replaces the stable slots above the number of replicas by the vacant ones.
+func renumber(s *store.MemoryStore) error {
 	var changes []storeChange
 	s.View(func(tx store.ReadTx) {
 		for _, service := range stableServices(tx) {
@@ -196,13 +202,14 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 	// The orchestrator may have removed a low slot while an earlier pass removed the high ones.
 	recount := len(c.surplus) > 0 || len(c.vacant) > 0 && volumes.IsUpdating(s)
 	for _, t := range tasks {
-		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. So the
-		// history of high slots goes too, and a removed task loses its restart policy if it could hide a vacant slot.
-		hidesVacancy := isRemoved(t) && len(c.vacant) > 0 && limitsRestarts(&t.Spec)
-		if hidesVacancy || c.high[t.Slot] != nil && !isRemoved(t) && !isPlaceholder(t) {
+		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. It would then
+		// leave a slot vacant, or remove a low one. So the history of high slots goes too, and a removed task loses its
+		// restart policy.
+		isMiscounted := isRemoved(t) && limitsRestarts(&t.Spec)
+		if isMiscounted || c.high[t.Slot] != nil && !isRemoved(t) && !isPlaceholder(t) {
 			add(func(tx store.Tx) error { return retire(tx, t) })
 		}
-		recount = recount || hidesVacancy
+		recount = recount || isMiscounted && len(c.vacant) > 0
 	}
 	if !recount {
 		if c.hasEmpty {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -295,44 +296,105 @@ func TestScaleUpWhileSlotsStop(t *testing.T) {
 	l.wantAddrs("after a scale-up", addrs)
 }
 
-// The orchestrator has counted the removed tasks of a scale-down, which were deleted before the leader's next pass.
-func TestEmptySlotIsFilled(t *testing.T) {
-	s := store.NewMemoryStore(nil)
-	defer s.Close()
-	service := &swarmapi.Service{ID: "db", Spec: swarmapi.ServiceSpec{
+// A slotStore has the service "db", whose stable slots never restart, and no node that would run its tasks.
+type slotStore struct {
+	*store.MemoryStore
+	t       *testing.T
+	service *swarmapi.Service
+}
+
+// newSlotStore stores the service and its tasks, and starts SwarmKit's orchestrator.
+func newSlotStore(t *testing.T, replicas uint64, tasks ...*swarmapi.Task) *slotStore {
+	s := &slotStore{store.NewMemoryStore(nil), t, &swarmapi.Service{ID: "db", Spec: swarmapi.ServiceSpec{
 		Annotations: swarmapi.Annotations{Name: "db", Labels: stableLabel},
-		Mode:        &swarmapi.ServiceSpec_Replicated{Replicated: &swarmapi.ReplicatedService{Replicas: 2}},
+		Mode:        &swarmapi.ServiceSpec_Replicated{Replicated: &swarmapi.ReplicatedService{Replicas: replicas}},
 		Task: swarmapi.TaskSpec{
 			Runtime: &swarmapi.TaskSpec_Container{Container: new(swarmapi.ContainerSpec)},
 			Restart: &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone},
 		},
-	}}
-	change := func(f func(store.Tx) error) {
-		t.Helper()
-		if err := s.Update(f); err != nil {
-			t.Fatal(err)
+	}}}
+	t.Cleanup(func() { s.Close() })
+	s.change(func(tx store.Tx) error {
+		err := store.CreateService(tx, s.service)
+		for _, task := range tasks {
+			task.ServiceID, task.Spec = "db", s.service.Spec.Task
+			err = errors.Join(err, store.CreateTask(tx, task))
 		}
-	}
-	waitForSlots := func(want int) {
-		t.Helper()
-		eventually.True(t, fmt.Sprint(want, " slots have a task"), func() (ok bool) {
-			s.View(func(tx store.ReadTx) { ok = len(slices.DeleteFunc(tasksOf(tx, "db"), isRemoved)) == want })
-			return ok
-		})
-	}
-	change(func(tx store.Tx) error {
-		removed := &swarmapi.Task{ID: "removed", ServiceID: "db", Slot: 1, Spec: service.Spec.Task, DesiredState: swarmapi.TaskStateRemove}
-		return errors.Join(store.CreateService(tx, service), store.CreateTask(tx, removed))
+		return err
 	})
-	orchestrator := replicated.NewReplicatedOrchestrator(s)
+	orchestrator := replicated.NewReplicatedOrchestrator(s.MemoryStore)
 	go func() { _ = orchestrator.Run(t.Context()) }() // without it the waits fail
-	defer orchestrator.Stop()
-	waitForSlots(1)
-	change(func(tx store.Tx) error { return store.DeleteTask(tx, "removed") })
-	if err := new(localNode).renumberSlots(s); err != nil {
+	t.Cleanup(orchestrator.Stop)
+	return s
+}
+
+func (s *slotStore) change(f func(store.Tx) error) {
+	s.t.Helper()
+	if err := s.Update(f); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// await waits until the service's tasks meet a condition.
+func (s *slotStore) await(what string, holds func([]*swarmapi.Task) bool) {
+	s.t.Helper()
+	eventually.True(s.t, what, func() (ok bool) {
+		s.View(func(tx store.ReadTx) { ok = holds(tasksOf(tx, "db")) })
+		return ok
+	})
+}
+
+// The orchestrator has counted the removed tasks of a scale-down, which were deleted before the leader's next pass.
+func TestEmptySlotIsFilled(t *testing.T) {
+	s := newSlotStore(t, 2, &swarmapi.Task{ID: "removed", Slot: 1, DesiredState: swarmapi.TaskStateRemove})
+	s.await("one slot has a task", func(tasks []*swarmapi.Task) bool { return len(slices.DeleteFunc(tasks, isRemoved)) == 1 })
+	s.change(func(tx store.Tx) error { return store.DeleteTask(tx, "removed") })
+	if err := new(localNode).renumberSlots(s.MemoryStore); err != nil {
 		t.Fatal(err)
 	}
-	waitForSlots(2)
+	s.await("both slots have a task", func(tasks []*swarmapi.Task) bool { return len(tasks) == 2 })
+}
+
+// SwarmKit alone would still count the slot that stops, and so remove slot 2 as well.
+func TestUpdateWhileSlotStops(t *testing.T) {
+	s := newSlotStore(t, 3)
+	s.await("three slots have a task", func(tasks []*swarmapi.Task) bool { return len(tasks) == 3 })
+	var highest string
+	s.change(func(tx store.Tx) error {
+		err := errors.Join(store.CreateNode(tx, &swarmapi.Node{ID: "a"}), store.CreateNode(tx, &swarmapi.Node{ID: "b"}))
+		for _, task := range tasksOf(tx, "db") {
+			task.NodeID, task.Status.State = "a", swarmapi.TaskStateRunning
+			if task.Slot == 3 {
+				task.NodeID, highest = "b", task.ID
+			}
+			err = errors.Join(err, store.UpdateTask(tx, task))
+		}
+		return err
+	})
+	smaller := s.service.Copy()
+	smaller.Spec.GetReplicated().Replicas = 2
+	update := func(tx store.Tx) error { return store.UpdateService(tx, smaller) }
+	req := &swarmapi.UpdateServiceRequest{ServiceID: "db", ServiceVersion: &s.service.Meta.Version, Spec: &smaller.Spec}
+	_, err := new(localNode).steerUpdate(t.Context(), s.MemoryStore, req, func(got any) (any, error) {
+		if got != req { // the dry run
+			return nil, store.ErrSequenceConflict
+		}
+		return nil, s.Update(update)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.change(func(tx store.Tx) error {
+		stopping := store.GetTask(tx, highest)
+		stopping.Status.Timestamp = gogotypes.TimestampNow() // its node's report
+		return errors.Join(store.UpdateTask(tx, stopping), update(tx))
+	})
+	s.await("slot 3 is gone", func(tasks []*swarmapi.Task) bool {
+		if slices.ContainsFunc(tasks, func(task *swarmapi.Task) bool { return task.Slot < 3 && isRemoved(task) }) {
+			t.Error("the update has removed a low slot")
+		}
+		return len(tasks) == 2 || t.Failed()
+	})
 }
 
 // The interceptor runs before SwarmKit has checked the caller's role.
