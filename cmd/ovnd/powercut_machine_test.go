@@ -143,11 +143,19 @@ func (m *diskMachine) must(node, line string, more ...string) string {
 	return out
 }
 
+// fail shows the logs of all nodes, since a node's error may have its cause on another.
 func (m *diskMachine) fail(node string, err error) {
 	m.t.Helper()
-	log, _ := os.ReadFile(filepath.Join(m.home, node, "ovnd.log"))
-	m.t.Fatalf("%v\nthe log ends with:\n%s", err, bytes.ReplaceAll(log[max(0, len(log)-8000):], []byte{0}, nil))
+	files, _ := filepath.Glob(filepath.Join(m.home, "*", "ovnd.log"))
+	for _, file := range append(files, m.journal()) {
+		log, _ := os.ReadFile(file)
+		m.t.Logf("%s ends with:\n%s", file, bytes.ReplaceAll(log[max(0, len(log)-8000):], []byte{0}, nil))
+	}
+	m.t.Fatalf("%s: %v", node, err)
 }
+
+// journal returns the path of the log of a node that runs in the foreground.
+func (m *diskMachine) journal() string { return filepath.Join(filepath.Dir(m.image), "journal") }
 
 // file returns the path of a new file that is not on the machine's disk.
 func (m *diskMachine) file(name string, content []byte) string {

@@ -217,7 +217,7 @@ func (s *cutSearch) repeatStart(st step) {
 
 func (s *cutSearch) startAsUnit(node string) {
 	cmd := s.command(node, "up --foreground")
-	log, err := os.Create(filepath.Join(filepath.Dir(s.image), "journal"))
+	log, err := os.Create(s.journal())
 	cmd.Stderr = log
 	noError(s.t, cmp.Or(err, cmd.Start(), log.Close()))
 	go cmd.Wait() // powerOff ends it
