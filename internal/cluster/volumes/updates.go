@@ -74,7 +74,7 @@ func ReviewUpdates(s *store.MemoryStore) error {
 			services = append(services, t.ServiceID)
 			changes = append(changes,
 				func(tx store.Tx) error { return updateMissing(tx, t.ServiceID) },
-				func(tx store.Tx) error { return rollBackIfAddedFail(tx, t.ServiceID) })
+				func(tx store.Tx) error { return applyFailureAction(tx, t.ServiceID) })
 		}
 	}
 	return Apply(s, changes)
@@ -200,6 +200,9 @@ func (m *members) config() *swarmapi.UpdateConfig {
 
 // whyDefer returns why the stop of a task has to wait, or "".
 func (m *members) whyDefer(t *swarmapi.Task) string {
+	if IsDeferred(t) && isPaused(m.service) { // the updater may not know of the pause
+		return "the update is paused: update the service again, or roll it back"
+	}
 	var missing []int
 	for i, slot := range m.slots {
 		if uint64(i+1) != t.Slot && !slices.ContainsFunc(slot, m.serves) {
@@ -239,29 +242,46 @@ func updateMissing(tx store.Tx, serviceID string) error {
 	return store.CreateTask(tx, next)
 }
 
-// rollBackIfAddedFail begins the rollback that a service asks for, if the members that its update has added crash. The
-// updater watches only the tasks that it has replaced itself, and it would wait for those members forever.
-func rollBackIfAddedFail(tx store.Tx, serviceID string) error {
+// applyFailureAction pauses an update or rolls it back, as its service asks, if it waits for members that fail. The
+// updater would wait forever: it watches only the tasks that it has replaced itself, and none during the last slot.
+func applyFailureAction(tx store.Tx, serviceID string) error {
 	m := readMembers(tx, serviceID)
-	if m == nil || m.config().FailureAction != swarmapi.UpdateConfig_ROLLBACK {
-		return nil
-	}
-	s := m.service
-	if s.UpdateStatus == nil || s.UpdateStatus.State != swarmapi.UpdateStatus_UPDATING || s.PreviousSpec.GetReplicated() == nil {
+	if m == nil || !IsUpdating(m.service) || m.config().FailureAction == swarmapi.UpdateConfig_CONTINUE {
 		return nil
 	}
 	failures := 0
-	for _, slot := range m.slots[min(s.PreviousSpec.GetReplicated().Replicas, uint64(len(m.slots))):] {
-		if slices.ContainsFunc(slot, func(t *swarmapi.Task) bool { return hasCrashed(t) && !m.isDirty(t) }) {
+	for i := range m.slots {
+		if m.hasFailed(i) {
 			failures++
 		}
 	}
 	if float32(failures) <= m.config().MaxFailureRatio*float32(len(m.slots)) {
 		return nil
 	}
-	s.UpdateStatus.State, s.UpdateStatus.Message = swarmapi.UpdateStatus_ROLLBACK_STARTED, "update rolled back due to failure of a new member"
-	s.Spec, s.SpecVersion, s.PreviousSpec, s.PreviousSpecVersion = *s.PreviousSpec, s.PreviousSpecVersion, nil, nil
-	return store.UpdateService(tx, s)
+	switch s, status := m.service, m.service.UpdateStatus; {
+	case status.State == swarmapi.UpdateStatus_ROLLBACK_STARTED:
+		status.State, status.Message = swarmapi.UpdateStatus_ROLLBACK_PAUSED, "rollback paused due to failure of a member"
+	case m.config().FailureAction == swarmapi.UpdateConfig_PAUSE || s.PreviousSpec == nil:
+		status.State, status.Message = swarmapi.UpdateStatus_PAUSED, "update paused due to failure of a member"
+	default:
+		status.State, status.Message = swarmapi.UpdateStatus_ROLLBACK_STARTED, "update rolled back due to failure of a member"
+		s.Spec, s.SpecVersion, s.PreviousSpec, s.PreviousSpecVersion = *s.PreviousSpec, s.PreviousSpecVersion, nil, nil
+	}
+	return store.UpdateService(tx, m.service)
+}
+
+// hasFailed reports whether the update's spec has failed in m.slots[i]. A task's status does not say how long it has run,
+// so a replaced member may crash once, if it restarts: that crash may have come after the monitoring period.
+func (m *members) hasFailed(i int) bool {
+	crashes := 0
+	for _, t := range m.slots[i] {
+		if hasCrashed(t) && !m.isDirty(t) && t.Status.AppliedAt.Compare(m.service.UpdateStatus.StartedAt) >= 0 {
+			crashes++
+		}
+	}
+	before := m.service.PreviousSpec.GetReplicated()
+	isAdded := before != nil && uint64(i) >= before.Replicas
+	return crashes > 1 || crashes == 1 && (isAdded || !slices.ContainsFunc(m.slots[i], isWanted))
 }
 
 // isOutdatedAndMissing reports whether the last task of a slot has an old spec, and neither runs nor gets a successor.

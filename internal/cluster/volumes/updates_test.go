@@ -241,6 +241,62 @@ func TestCrashLoopCountsAsMissing(t *testing.T) {
 	})
 }
 
+// The updater reads no failures once it has begun with the last slot, whose stop waits for the member that fails.
+func TestFailureActionBeforeLastSlot(t *testing.T) {
+	for name, c := range map[string]struct {
+		action  swarmapi.UpdateConfig_FailureAction
+		restart swarmapi.RestartPolicy_RestartCondition
+		crashes int
+		want    swarmapi.UpdateStatus_UpdateState
+	}{
+		"pause":            {swarmapi.UpdateConfig_PAUSE, swarmapi.RestartOnAny, 99, swarmapi.UpdateStatus_PAUSED},
+		"late recovery":    {swarmapi.UpdateConfig_PAUSE, swarmapi.RestartOnAny, 3, swarmapi.UpdateStatus_PAUSED},
+		"rollback":         {swarmapi.UpdateConfig_ROLLBACK, swarmapi.RestartOnAny, 99, swarmapi.UpdateStatus_ROLLBACK_COMPLETED},
+		"without restarts": {swarmapi.UpdateConfig_PAUSE, swarmapi.RestartOnNone, 1, swarmapi.UpdateStatus_PAUSED},
+		"continue":         {swarmapi.UpdateConfig_CONTINUE, swarmapi.RestartOnAny, 99, swarmapi.UpdateStatus_UPDATING},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inQuorum(t, func(q *quorum) {
+				q.fate = q.crashesSecond(c.crashes)
+				q.write(func(tx store.Tx) error {
+					s := store.GetService(tx, "db")
+					s.PreviousSpec, s.PreviousSpecVersion = s.Spec.Copy(), s.SpecVersion
+					s.SpecVersion, s.UpdateStatus = &swarmapi.Version{Index: s.SpecVersion.Index + 1}, nil
+					s.Spec.Task.ForceUpdate, s.Spec.Update.FailureAction = 1, c.action
+					s.Spec.Task.Restart = &swarmapi.RestartPolicy{Condition: c.restart}
+					return store.UpdateService(tx, s)
+				})
+				q.run()
+				q.run()
+				q.Store.View(func(tx store.ReadTx) {
+					if status := store.GetService(tx, "db").UpdateStatus; status.State != c.want {
+						q.t.Errorf("the update is %v, want %v; the members run the versions %s", status.State, c.want, q.versions())
+					}
+				})
+				q.fate = nil
+				q.changeService(force(2))
+				q.expectDone("2 2 2", 1)
+			})
+		})
+	}
+}
+
+// crashesSecond makes version 1 run for a moment and crash, so many times, in the second slot that gets it.
+func (q *quorum) crashesSecond(times int) func(*swarmapi.Task) swarmapi.TaskState {
+	var updated []uint64
+	return func(t *swarmapi.Task) swarmapi.TaskState {
+		if t.Spec.ForceUpdate == 1 && !slices.Contains(updated, t.Slot) {
+			updated = append(updated, t.Slot)
+		}
+		if t.Spec.ForceUpdate != 1 || slices.Index(updated, t.Slot) != 1 || times == 0 {
+			return swarmapi.TaskStateRunning
+		}
+		times--
+		q.report(t.ID, swarmapi.TaskStateRunning)
+		return swarmapi.TaskStateFailed
+	}
+}
+
 func TestUpdateMendsMissingMembers(t *testing.T) {
 	for name, slots := range map[string][]uint64{"one": {3}, "two": {2, 3}, "all": {1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {
