@@ -40,6 +40,17 @@ func TestSwarmInit(t *testing.T) {
 		"AutoLockManagers":false,"Availability":"drain","DefaultAddrPool":["10.20.0.0/16"],"SubnetSize":26}`)
 }
 
+func TestForceNewClusterEndsAutolockOnRequest(t *testing.T) {
+	n := newFakeManager(t)
+	n.on("GET /swarm", 0, strings.Replace(swarmObject, `"AutoLockManagers":false`, `"AutoLockManagers":true`, 1))
+	n.on("POST /swarm/init", 0, `"ah2lt4rfnp5tua63rsdks07g2"`)
+	n.on("POST /swarm/update", 0, "")
+	n.run(t, "swarm", "init", "--force-new-cluster", "--autolock=false")
+	if body := string(n.last(t, "POST /swarm/update").body); !strings.Contains(body, `"AutoLockManagers":false`) {
+		t.Errorf("the update is %s", body)
+	}
+}
+
 func TestSwarmJoinToken(t *testing.T) {
 	n := newFakeManager(t)
 	n.on("GET /swarm", 0, swarmObject)

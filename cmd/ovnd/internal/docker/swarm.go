@@ -62,13 +62,30 @@ this itself when it starts a new node.`
 		if err := d.silently(run, cmd, args); err != nil {
 			return err
 		}
-		if locks, _ := cmd.Flags().GetBool("autolock"); locks { // Docker's command has the flag
-			if err := d.printUnlockKey(cmd.Context()); err != nil {
+		if cmd.Flags().Changed("autolock") {
+			finish := d.endAutolock
+			if locks, _ := cmd.Flags().GetBool("autolock"); locks { // Docker's command has the flag
+				finish = d.printUnlockKey
+			}
+			if err := finish(cmd.Context()); err != nil {
 				return err
 			}
 		}
 		return dockerapi.PrintInitialized(cmd.Context(), d.out, d.Client(), d.host)
 	}
+}
+
+// endAutolock turns autolock off. --force-new-cluster keeps it, because the API cannot tell false from a missing flag.
+func (d *dockerCLI) endAutolock(ctx context.Context) error {
+	res, err := d.Client().SwarmInspect(ctx, client.SwarmInspectOptions{})
+	if sw := res.Swarm; err == nil && sw.Spec.EncryptionConfig.AutoLockManagers {
+		sw.Spec.EncryptionConfig.AutoLockManagers = false
+		_, err = d.Client().SwarmUpdate(ctx, client.SwarmUpdateOptions{Version: sw.Version, Spec: sw.Spec})
+	}
+	if err != nil {
+		return fmt.Errorf(`the swarm has started, but may still have autolock: run "%s swarm update --autolock=false": %w`, d.c.Program(), err)
+	}
+	return nil
 }
 
 func (d *dockerCLI) printUnlockKey(ctx context.Context) error {
