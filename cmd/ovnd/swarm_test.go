@@ -46,7 +46,7 @@ func TestForceNewClusterEndsAutolockOnRequest(t *testing.T) {
 	n.on("POST /swarm/init", 0, `"ah2lt4rfnp5tua63rsdks07g2"`)
 	n.on("POST /swarm/update", 0, "")
 	n.run(t, "swarm", "init", "--force-new-cluster", "--autolock=false")
-	if body := string(n.last(t, "POST /swarm/update").body); !strings.Contains(body, `"AutoLockManagers":false`) {
+	if body := n.last(t, "POST /swarm/update").body; !strings.Contains(body, `"AutoLockManagers":false`) {
 		t.Errorf("the update is %s", body)
 	}
 }
