@@ -172,9 +172,8 @@ func (m *members) isSettled(t *swarmapi.Task) bool {
 	if !slices.ContainsFunc(m.slots[t.Slot-1], hasCrashed) {
 		return true
 	}
-	monitor, _ := gogotypes.DurationFromProto(cmp.Or(m.config().Monitor, defaults.Service.Update.Monitor)) // the API has checked it
 	since, err := gogotypes.TimestampFromProto(t.Status.AppliedAt)
-	return err != nil || time.Since(since) >= monitor
+	return err != nil || time.Since(since) >= m.monitor()
 }
 
 func hasCrashed(t *swarmapi.Task) bool {
@@ -250,8 +249,8 @@ func applyFailureAction(tx store.Tx, serviceID string) error {
 		return nil
 	}
 	failures := 0
-	for i := range m.slots {
-		if m.hasFailed(i) {
+	for _, slot := range m.slots {
+		if m.hasFailed(slot) {
 			failures++
 		}
 	}
@@ -270,18 +269,39 @@ func applyFailureAction(tx store.Tx, serviceID string) error {
 	return store.UpdateService(tx, m.service)
 }
 
-// hasFailed reports whether the update's spec has failed in m.slots[i]. A task's status does not say how long it has run,
-// so a replaced member may crash once, if it restarts: that crash may have come after the monitoring period.
-func (m *members) hasFailed(i int) bool {
-	crashes := 0
-	for _, t := range m.slots[i] {
-		if hasCrashed(t) && !m.isDirty(t) && t.Status.AppliedAt.Compare(m.service.UpdateStatus.StartedAt) >= 0 {
-			crashes++
+// hasFailed reports whether a slot's task with the update's spec has crashed within the monitoring period, or for good.
+func (m *members) hasFailed(slot []*swarmapi.Task) bool {
+	for i, t := range slot {
+		isNewCrash := hasCrashed(t) && !m.isDirty(t) && t.Status.AppliedAt.Compare(m.service.UpdateStatus.StartedAt) >= 0
+		if isNewCrash && (m.longestRun(slot, i) < m.monitor() || !slices.ContainsFunc(slot, isWanted)) {
+			return true
 		}
 	}
-	before := m.service.PreviousSpec.GetReplicated()
-	isAdded := before != nil && uint64(i) >= before.Replicas
-	return crashes > 1 || crashes == 1 && (isAdded || !slices.ContainsFunc(m.slots[i], isWanted))
+	return false
+}
+
+// longestRun returns how long slot[i], which has ended, can have run. Its status has lost the time of its start.
+func (m *members) longestRun(slot []*swarmapi.Task, i int) time.Duration {
+	since := func(event *gogotypes.Timestamp) time.Duration {
+		begin, _ := gogotypes.TimestampFromProto(event) // a missing time is long ago
+		end, _ := gogotypes.TimestampFromProto(slot[i].Status.AppliedAt)
+		return end.Sub(begin)
+	}
+	run := since(slot[i].Meta.CreatedAt)
+	if i == 0 {
+		return run
+	}
+	before := slot[i-1]
+	if run = min(run, since(before.Status.AppliedAt)); hasCrashed(before) && !m.isDirty(before) {
+		delay, _ := gogotypes.DurationFromProto(cmp.Or(cmp.Or(before.Spec.Restart, defaults.Service.Task.Restart).Delay, defaults.Service.Task.Restart.Delay))
+		run -= delay
+	}
+	return run
+}
+
+func (m *members) monitor() time.Duration {
+	period, _ := gogotypes.DurationFromProto(cmp.Or(m.config().Monitor, defaults.Service.Update.Monitor)) // the API has checked it
+	return period
 }
 
 // isOutdatedAndMissing reports whether the last task of a slot has an old spec, and neither runs nor gets a successor.

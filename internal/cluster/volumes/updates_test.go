@@ -281,6 +281,29 @@ func TestFailureActionBeforeLastSlot(t *testing.T) {
 	}
 }
 
+func TestLateExitsDoNotPauseUpdate(t *testing.T) {
+	inQuorum(t, func(q *quorum) {
+		q.fate = func(t *swarmapi.Task) swarmapi.TaskState {
+			since, _ := gogotypes.TimestampFromProto(t.Status.AppliedAt)
+			if t.Spec.ForceUpdate == 1 && t.Status.State == swarmapi.TaskStateRunning && time.Since(since) > 7*time.Second {
+				return swarmapi.TaskStateCompleted
+			}
+			return swarmapi.TaskStateRunning
+		}
+		q.changeService(func(s *swarmapi.ServiceSpec) {
+			s.Task.ForceUpdate, s.Update.FailureAction, s.Update.Delay = 1, swarmapi.UpdateConfig_PAUSE, 25*time.Second
+		})
+		for range 4 {
+			q.run()
+		}
+		q.Store.View(func(tx store.ReadTx) {
+			if s := store.GetService(tx, "db"); isPaused(s) {
+				q.t.Errorf("the update is %v", s.UpdateStatus)
+			}
+		})
+	})
+}
+
 // crashesSecond makes version 1 run for a moment and crash, so many times, in the second slot that gets it.
 func (q *quorum) crashesSecond(times int) func(*swarmapi.Task) swarmapi.TaskState {
 	var updated []uint64
